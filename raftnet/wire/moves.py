@@ -24,6 +24,7 @@ from raftnet.wire.shards import (
 from raftnet.wire.slots import SLOTS
 
 INSTALLED = 0xFFFF_FFFF     # the result of a CHUNK, in the place of the next chunk's number
+KEY_PADDING = 50            # in the size of a key: PACK needs the memory, but the parcel lacks it
 
 _PACK = Struct(">BHQ")              # target, count, limit
 _PACKED = Struct(">QH")             # size, obstacles
@@ -75,6 +76,11 @@ class Load(NamedTuple):
     size: int = 0           # in a parcel, at most
     objects: int = 0        # bytes of memory, in addition to the data
     totals: Totals = Totals()
+
+    @property
+    def data_size(self) -> int:
+        """The size without the keys' padding, which is what --max-size limits."""
+        return self.size - KEY_PADDING * self.totals.keys
 
     def plus(self, other: "Load") -> "Load":
         """Return the load of both together."""

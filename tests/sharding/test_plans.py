@@ -125,6 +125,12 @@ class MoveRoomTest(unittest.TestCase):
             self.assertIn(reason, self.text(load))
             self.assertNotIn("--max-size", self.text(load))
 
+    def test_max_size_limits_only_the_data_of_keys(self):
+        space = self.space._replace(left=Totals(keys=10**6))
+        load = Load(19 * MIB, 0, Totals(keys=100_000))
+        self.assertIsNone(space.problem(Group(1, 1, load, b"k")))
+        self.assertGreaterEqual(space.limit(load), load.size)
+
     def test_an_error_names_five_obstacles(self):
         text = self.text(Load(31 * MIB), 500)
         self.assertEqual((text.count("q..."), text.count(" and 495 more ")), (5, 1))

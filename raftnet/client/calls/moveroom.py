@@ -45,7 +45,7 @@ class Space(NamedTuple):
     def limit(self, load: Load) -> int:
         """Return the limit for a PACK of a load that fits. It may have grown since it was read."""
         spare = self.room.memory - _COPIES * load.size - load.objects
-        return min(self.max_size, self.parcel, self.room.disk,
+        return min(self.max_size + load.size - load.data_size, self.parcel, self.room.disk,
                    load.size + spare // _UNMEASURED_COPIES)
 
     def problem(self, group: Group) -> Problem | None:
@@ -69,7 +69,7 @@ class Space(NamedTuple):
             if count > left:
                 return Problem(Rank.TARGET, group, f"{target} may hold only {left:,} more {kind}, "
                                f"not {count:,}", "remove some of them, or add a shard")
-        if size > self.max_size:
+        if (size := group.load.data_size) > self.max_size:
             return Problem(Rank.MAX_SIZE, group, f"the limit is {readable_size(self.max_size)}",
                            f"raise --max-size to {size * 9 // 8 // _MIB + 1}M, which makes the "
                            "pause longer")
@@ -101,7 +101,7 @@ def text_of(problems: list[Problem]) -> str:
                     key=lambda group: -group.load.size)
     named = ", ".join(
         describe_name(group.name[:_NAME_BYTES_MAX]) + "..." * (len(group.name) > _NAME_BYTES_MAX)
-        + f" ({readable_size(group.load.size)})" * bool(group.load.size)
+        + f" ({readable_size(group.load.data_size)})" * bool(group.load.size)
         for group in groups[:NAMED_MAX])
     more = len(groups) - NAMED_MAX
     return (f"the slot{'s' * (len(groups) > 1 or first.slots.bit_count() > 1)} of {named}"

@@ -161,8 +161,8 @@ class Moves:
 
         def may_move(group: Group, target: int) -> bool:
             return (target not in self._full and (group.slots, target) not in self._stuck
-                    and not group.old_lease
-                    and group.load.size <= min(self._max_size, parcels[group.owner]))
+                    and not group.old_lease and group.load.data_size <= self._max_size
+                    and group.load.size <= parcels[group.owner])
 
         while True:
             groups = yield from self._groups(leaving, parcels)

@@ -11,12 +11,12 @@ from raftnet.machine.contents.leases import Lease
 from raftnet.machine.contents.message import Message
 from raftnet.machine.contents.queue import Queue
 from raftnet.machine.machinestate import MachineState
-from raftnet.wire.moves import Load, Totals
+from raftnet.wire.moves import KEY_PADDING, Load, Totals
 from raftnet.wire.schedules import Schedule, encode_row
 from raftnet.wire.slots import slot_of_delivery, slot_of_session
 
 # Bytes in a parcel, beside those of names, bodies and texts.
-KEY_BYTES = 90              # of a key or a deduplication id
+KEY_BYTES = 40 + KEY_PADDING        # of a key or a deduplication id
 _PLAIN_BYTES = 24           # of a plain message, with its enqueue time
 _ITEM_BYTES = 100           # of any other message, or of a session
 _LEASE_BYTES = 40           # more for a leased message

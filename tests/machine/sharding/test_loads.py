@@ -211,7 +211,7 @@ class LoadsTest(unittest.TestCase):
                     (obstacle,) = pack_slots(machine, slots, load.size - 1).obstacles
                     self.assertEqual((obstacle.reason, obstacle.size), (Reason.SIZE, load.size))
                     size = pack_slots(machine, slots, load.size).size
-                    self.assertLessEqual(size, load.size + EMPTY_PARCEL_BYTES)
+                    self.assertLessEqual(size, load.data_size + EMPTY_PARCEL_BYTES)
                     self.assertLess(load.size, 1.1 * size + 60 * ITEM_BYTES_MAX)
 
     def test_the_estimates_cover_the_memory_of_both_shards(self):

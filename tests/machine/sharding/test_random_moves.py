@@ -198,7 +198,7 @@ class RandomMovesTest(JobHistoryCase):
             rows = sizes_of(machine, set_of(map(slot_of, names or [b"a"]))).slots
             packed = pack(machine, names or [b"a"], 2)
             self.assertLessEqual(packed.size,
-                                 sum(row.load.size for row in rows) + EMPTY_PARCEL_BYTES)
+                                 sum(row.load.data_size for row in rows) + EMPTY_PARCEL_BYTES)
             if not packed.obstacles:
                 return packed
             self.assertEqual({each.reason for each in packed.obstacles}, {Reason.LINK})

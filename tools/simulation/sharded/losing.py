@@ -41,7 +41,7 @@ class Loss:
 
     @property
     def holds_movers(self) -> bool:
-        """Whether the lost shards' movers must wait, to continue while the slots are being dealt."""
+        """Whether the lost shards' movers must wait, to continue while the slots are dealt."""
         return self._is_apart and not (self._emptied or self.is_given_up)
 
     def strike(self) -> str:
