@@ -13,7 +13,7 @@ from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.resume import Resume, Resumed, Token
 from raftnet.client.values.times import Time, to_seconds
 from raftnet.wire.requests import NodeStatus
-from raftnet.wire.shards import ShardMap, View
+from raftnet.wire.shards import ShardMap
 from raftnet.wire.slots import FIRST_SHARD, slot_of
 
 if TYPE_CHECKING:
@@ -125,10 +125,6 @@ class ClientBase:
         """Return the number of the shard that owns a name or slot by `shard_map`, or else 0."""
         shard_map, slot = self._routes.map, slot_of(subject)
         return 0 if shard_map is None or slot > FIRST_SHARD else shard_map.owner_of(slot)
-
-    def learn_shards(self, view: View) -> None:
-        """Merge a shard's map into `shard_map`, if it is of this client's store."""
-        self._routes.learn_if_related(view)
 
     def learn(self, status: NodeStatus) -> None:
         """Know the members that a node names, where it is of this client's cluster."""

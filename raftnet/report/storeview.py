@@ -7,17 +7,14 @@ from collections.abc import Iterable
 
 from raftnet.client.blocking.link import ask_node
 from raftnet.client.core.endpoint import Endpoint
-from raftnet.client.core.shardsearch import read_view
+from raftnet.client.core.shardsearch import LOCAL_MAP, read_view
 from raftnet.errors import RaftnetError
 from raftnet.report.clusterview import Look
 from raftnet.report.statusview import ask_each, named_by
-from raftnet.wire import requests, shards
 from raftnet.wire.frames import Kind
 from raftnet.wire.operations import Operation
 from raftnet.wire.requests import NodeStatus
 from raftnet.wire.shards import ShardMap, View
-
-_READ_VIEW = requests.encode_read(True, shards.encode_shards())
 
 
 def has_view(status: NodeStatus) -> bool:
@@ -29,7 +26,7 @@ def with_views(look: Look, endpoint: Endpoint, timeout_s: float, deadline: float
     """Return the look with the view of each cluster, from its leader or most advanced node."""
     def ask(address: str) -> View | None:
         try:
-            return read_view(ask_node(endpoint.only(address), Kind.READ, _READ_VIEW,
+            return read_view(ask_node(endpoint.only(address), Kind.READ, LOCAL_MAP,
                                       Kind.READ_REPLY, deadline, timeout_s))
         except RaftnetError:
             return None     # other findings say why

@@ -85,7 +85,7 @@ class _Shared(NamedTuple):
     """The state that all tokens of a process share."""
 
     client: AsyncClient         # the process's own
-    # By session, the oldest first: from when on it is only asked for, by the sessions' clock.
+    # By session, oldest first: the time (session_clock) after which it is looked up, not executed.
     seen: dict[bytes, float]
     rooms: dict[int, "_Room"]   # by shard, or 0
     first_shard: FirstShard
@@ -180,8 +180,8 @@ class Idempotency:
 
 
 class _Room:
-    """What a cluster has for sessions and kept replies. `sessions`, `kept_bytes`: what came from
-    here since it was asked last."""
+    """One cluster's room for sessions and stored replies. `sessions` and `kept_bytes` count this
+    process's additions since it last read the cluster's statistics."""
 
     def __init__(self, client: AsyncClient, shard: int) -> None:
         self.sessions = 0

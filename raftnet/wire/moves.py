@@ -71,7 +71,7 @@ class Totals(NamedTuple):
 
 
 class Load(NamedTuple):
-    """What moving some items takes."""
+    """The parcel size, memory and totals that a move of some items needs."""
 
     size: int = 0           # in a parcel, at most
     objects: int = 0        # bytes of memory, in addition to the data

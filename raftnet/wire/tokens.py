@@ -124,7 +124,7 @@ def decode_tokens_result(payload: bytes) -> tuple[bool, list[TokenRow]]:
 
 
 def encode_token_copy(serial: int, revoked: list[int], rows: list[TokenRow]) -> bytes:
-    """Return a TOKEN_COPY, which gives a shard the changes of shard 1's tokens up to `serial`: the
+    """Return a TOKEN_COPY, which gives a shard another shard's token changes up to `serial`: the
     IDs of revoked tokens, and new rows in the order of their IDs."""
     return fields.encode_command(
         Operation.TOKEN_COPY, _U32.pack(serial),

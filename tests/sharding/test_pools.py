@@ -208,7 +208,7 @@ class UnknownOutcomeTest(OutageCase):
                     sent = asyncio.create_task(connection.perform(
                         lambda _: Combined([leases.ack(found).command])))
                     await asyncio.sleep(0)
-                    connection._runner.learn_shards(self.operator._perform(
+                    connection._routes.learn(self.operator._perform(
                         self.operator._router().view(self.operator._nodes)))
                     await asyncio.wait_for(sent, LIMIT_S)
             finally:

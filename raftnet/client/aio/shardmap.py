@@ -3,10 +3,10 @@
 from raftnet.client.aio.client import AsyncClient
 from raftnet.client.calls import queues
 from raftnet.client.calls.steps import Question, follow
-from raftnet.client.core.shardsearch import read_view
+from raftnet.client.core.shardsearch import LOCAL_MAP, read_view
 from raftnet.wire.frames import Kind
-from raftnet.wire.requests import decode_status, encode_read
-from raftnet.wire.shards import View, encode_shards
+from raftnet.wire.requests import decode_status
+from raftnet.wire.shards import View
 from raftnet.wire.slots import (
     EVERY_SLOT,
     Subject,
@@ -32,9 +32,8 @@ def shard_of(client: AsyncClient, subject: Subject | None) -> int:
 
 async def local_view(client: AsyncClient, address: str) -> View:
     """Return the view in one node's own state."""
-    return await client._perform(Question(
-        Kind.READ, encode_read(True, encode_shards()), Kind.READ_REPLY,
-        lambda _, body: read_view(body), address))
+    return await client._perform(Question(Kind.READ, LOCAL_MAP, Kind.READ_REPLY,
+                                          lambda _, body: read_view(body), address))
 
 
 async def queues_page(client: AsyncClient, after: bytes, limit: int,

@@ -54,7 +54,7 @@ class Refusal(NamedTuple):
     leader: str         # address, or ""
 
 
-# What a link answers in the place of its shard (shardsearch.py)
+# The refusal with which a link reroutes a request by itself (shardsearch.py)
 REROUTED = Refusal(ErrorCode.MOVED, "the request was not executed, and is sent to its shard", "")
 
 

@@ -49,7 +49,7 @@ class Tokens:
         self.removals += 1
 
     def clear(self) -> None:
-        """Forget all tokens and their serials, to take those of shard 1 instead."""
+        """Forget all tokens and their serials, to take the store's tokens instead."""
         for name in list(self.by_name):
             self.remove(name)
         self.serial = 0
