@@ -298,7 +298,7 @@ class _Counter:
         if settings is not None and settings.overflow:
             # Old ones make room, about as many as the command has bytes for.
             moved = count + size // self._executor.config.overflow_extra_bytes
-            self.work += _MOVED * min(moved, queue.ready())
+            self.work += _MOVED * min(moved, queue.ready() + queue.behind())
 
 
 # None: nothing beyond the work of any command. A unit that is missing here fails the import.

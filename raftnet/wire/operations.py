@@ -17,6 +17,9 @@ from raftnet.wire.auth import Role
 STATE_VERSION = 5
 # Since this version, stored replies make results smaller, and a shorter window affects stored ids.
 BOUNDED_SINCE = 5
+# Since this version, overflow takes messages that wait behind others, and a changed schedule or
+# rate keeps its timing.
+STEADY_SINCE = 5
 
 
 class Per(Enum):

@@ -33,7 +33,7 @@ class Schedule(NamedTuple):
     priority: int = 0
     ttl_ms: int = 0
     message: bytes = b""    # always empty in a listing
-    version: int = 0        # the index of the entry that set it
+    version: int = 0        # the index of the entry that set its rule and zone
     last_s: int = 0         # Unix time of the last tick; 0: none yet
     next_s: int = 0         # Unix time of the next tick; 0: not planned yet
     offset_s: int = 0       # the zone's UTC offset at `next_s`

@@ -203,6 +203,8 @@ class MachineCase(unittest.TestCase):
         self.assertEqual(dict(queue.groups.inside) if queue.groups else {}, counts)
         self.assertLessEqual({message.group for message in behind}, set(counts))
         self.assertEqual(queue.away_bytes, sum(len(m.body) for m in leased + delayed + behind))
+        self.assertEqual(queue.groups.behind_bytes if queue.groups else 0,
+                         sum(len(message.body) for message in behind))
         self.assertTrue(queue.has_tags or not any(
             message.tags and not message.origin for message in inside + delayed))
 

@@ -107,8 +107,7 @@ class JobInvariants:
                 name, topic, _ = topics.decode_subscribe(one.command)
                 self._subscribers[topic] ^= {name}
             elif one.did(Operation.SCHEDULE):
-                self.ticks.set(schedules.decode_schedule(one.command), self.machine.applied_index,
-                               now_ms)
+                self.ticks.set(schedules.decode_schedule(one.command), self.machine, now_ms)
             elif one.did(Operation.TICK):
                 tick = schedules.decode_tick(one.command)
                 message = self.ticks.ticked(tick, now_ms, leader).message

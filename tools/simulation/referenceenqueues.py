@@ -109,7 +109,7 @@ class ReferenceEnqueues(ReferenceQueues):
         return first_ids
 
     def _store_in(self, name: bytes, send: Send) -> list[int] | Result:
-        return self._make_room(name, send.messages) or [
+        return self._make_room(name, send.messages, send.group) or [
             self.add(name, body, send) for body in send.messages]
 
     # --- maxima
@@ -122,17 +122,18 @@ class ReferenceEnqueues(ReferenceQueues):
             return b"bytes_max"
         return b""
 
-    def _make_room(self, name: bytes, bodies: list[bytes]) -> Result | None:
-        """Move the oldest ready messages to the dead letters until the bodies fit, if the queue is
-        configured so. Returns a refusal or None. The work of one enqueue is bounded, and in a
-        transaction it also counts against what the request may move."""
+    def _make_room(self, name: bytes, bodies: list[bytes], group: bytes) -> Result | None:
+        """Move the oldest ready messages, and then those behind, to the dead letters until the
+        bodies fit, if the queue is configured so. Returns a refusal or None. The work of one
+        enqueue is bounded, and in a transaction it also counts against what a request may move."""
         def full() -> bytes:
             return self._exceeded(name, [message.body for message in self.held(name)] + bodies)
 
         if not full():
             return None
         dead, ready = self.dead_letters_of(name), self.queue(name).ready
-        staying = [message.body for message in self.held(name) if message not in ready]
+        behind = self.queue(name).behind if self.state_version >= 5 else []
+        staying = [message.body for message in self.held(name) if message not in ready + behind]
         if (self.setting(name, Setting.OVERFLOW) == Overflow.REFUSE or not dead
                 or self._exceeded(name, staying + bodies)):
             return int(Status.FULL), full()
@@ -141,8 +142,10 @@ class ReferenceEnqueues(ReferenceQueues):
         if not self.in_list:
             allowed = max(allowed, own)
         for _ in range(allowed):
-            oldest = min(ready, key=lambda message: message.place)
-            self.make(name).ready.remove(oldest)
+            self.make(name)
+            oldest = (min(ready, key=lambda message: message.place) if ready else
+                      min(behind, key=lambda one: (one.group != group, one.group, one.place)))
+            (ready or behind).remove(oldest)
             self.fail(name, oldest, b"dead")
             self.bury(name, dead, oldest, self.event(oldest, Reason.OVERFLOW))
             self.moves = max(0, self.moves - 1)

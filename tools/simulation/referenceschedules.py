@@ -37,8 +37,14 @@ class ReferenceSchedules(ReferenceEnqueues):
                 return self.text(*over_limit(b"schedules_max"))
             if before is not None and before[_DEFINITION] == wanted[_DEFINITION]:
                 return EMPTY
-            self.schedules[key] = wanted._replace(version=self.index,
-                                                  last_s=before.last_s if before else 0)
+            if (before is not None and before.rule == wanted.rule and before.zone == wanted.zone
+                    and self.state_version >= 5):
+                self.schedules[key] = before._replace(
+                    group=wanted.group, priority=wanted.priority, ttl_ms=wanted.ttl_ms,
+                    message=wanted.message)
+            else:
+                self.schedules[key] = wanted._replace(version=self.index,
+                                                      last_s=before.last_s if before else 0)
             return OK, b""
         return OK, perform
 

@@ -147,7 +147,7 @@ class State(ReferenceSchedules, ReferenceTakes, ReferenceMessages, ReferenceToke
                 return self.text(*over_limit(b"settings_max"))
             rate = self.setting(name, Setting.RATE_PER_DAY)
             if changes.get(Setting.RATE_PER_DAY, rate) != rate:
-                queue.free_ns = 0
+                self.change_rate(name, changes[Setting.RATE_PER_DAY])
             window_ms = self.setting(name, Setting.DEDUP_WINDOW_MS)
             if changes.get(Setting.DEDUP_WINDOW_MS, window_ms) < window_ms and (
                     self.state_version >= 5):

@@ -114,6 +114,15 @@ class ReferenceTakes(ReferenceQueues):
         """Return the first time at which the queue's rate allows a delivery."""
         return max(0, -(-self.queue(name).free_ns // _MS_NS) - _EARLY_MS)
 
+    def change_rate(self, name: bytes, rate: int) -> None:
+        """Prepare for a new rate: since version 5, its interval counts from the last delivery."""
+        queue = self.queue(name)
+        if queue.free_ns and rate and self.state_version >= 5:
+            last_ns = queue.free_ns + -_DAY_NS // self.setting(name, Setting.RATE_PER_DAY)
+            queue.free_ns = max(0, last_ns + -(-_DAY_NS // rate))
+        else:
+            queue.free_ns = 0
+
     def wake_times(self) -> list[tuple[int, bytes]]:
         """Return (time, name) of the queues whose waiters need nothing but time, in order."""
         return sorted((self._allowed_from_ms(name), name)

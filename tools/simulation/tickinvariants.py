@@ -30,12 +30,19 @@ class TickInvariants:
     def __init__(self) -> None:
         self.plans: dict[Cursor, Plan] = {}
 
-    def set(self, schedule: Schedule, index: int, now_ms: int) -> None:
-        """Record a SCHEDULE that changed something."""
-        before = self.plans.pop((schedule.queue, schedule.name), None)
-        if schedule.rule:
-            self.plans[schedule.queue, schedule.name] = Plan(schedule._replace(
-                version=index, last_s=before.schedule.last_s if before else 0), now_ms)
+    def set(self, schedule: Schedule, machine: Machine, now_ms: int) -> None:
+        """Record a SCHEDULE that changed something in the machine's last entry."""
+        key = schedule.queue, schedule.name
+        before = self.plans.pop(key, None)
+        if before and machine.state_version >= 5 and (
+                (old := before.schedule).rule, old.zone) == (schedule.rule, schedule.zone):
+            before.schedule = schedule._replace(version=old.version, last_s=old.last_s,
+                                                next_s=old.next_s, offset_s=old.offset_s)
+            self.plans[key] = before
+        elif schedule.rule:
+            self.plans[key] = Plan(schedule._replace(
+                version=machine.applied_index, last_s=before.schedule.last_s if before else 0),
+                now_ms)
 
     def refused(self, tick: Tick, now_ms: int) -> None:
         """Record a TICK whose enqueue was refused."""

@@ -13,10 +13,11 @@ from raftnet.machine.contents.message import Message
 class Groups:
     """All groups of a queue. There is no object for a single group."""
 
-    __slots__ = ("behind", "inside")
+    __slots__ = ("behind", "behind_bytes", "inside")
 
     def __init__(self) -> None:
         self.behind = SortedSet()       # of (group, place, Message)
+        self.behind_bytes = 0           # of their bodies
         self.inside = ShardedDict()     # by group, how many messages; never 0
 
     def __len__(self) -> int:

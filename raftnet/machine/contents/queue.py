@@ -476,6 +476,7 @@ class Queue(Level):
         self.groups.behind.add((shared(message.group), message.place, message))
         self._index(message.id, message)
         self.away_bytes += len(message.body)
+        self.groups.behind_bytes += len(message.body)
         if message.expires_ms:
             self._note_expiry(message)
 
@@ -487,6 +488,7 @@ class Queue(Level):
         message = item[2]
         self.by_id.discard(message.id)
         self.away_bytes -= len(message.body)
+        self.groups.behind_bytes -= len(message.body)
         if message.expires_ms:
             self.expiries.discard((message.expires_ms, message.place, message))
         return message
@@ -496,6 +498,7 @@ class Queue(Level):
         self.groups.behind.discard((message.group, message.place, message))
         self.by_id.discard(message.id)
         self.away_bytes -= len(message.body)
+        self.groups.behind_bytes -= len(message.body)
         if message.expires_ms:
             self.expiries.discard((message.expires_ms, message.place, message))
 

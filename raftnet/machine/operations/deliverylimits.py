@@ -17,6 +17,7 @@ from raftnet.machine.contents.message import U64_MAX, Message
 from raftnet.machine.contents.queue import Queue
 from raftnet.machine.operations.handlers import EMPTY, OK, REPLY_FULL, Result
 from raftnet.wire import commands
+from raftnet.wire.operations import STEADY_SINCE
 from raftnet.wire.queueresults import Bound
 
 if TYPE_CHECKING:
@@ -99,12 +100,19 @@ class DeliveryLimits:
         else:
             result, room, given = self._dequeue(name, queue, count, room)
         if given and queue.settings is not None and queue.settings.rate_per_day:
-            self.set_free(queue, max(queue.free_ns, executor.now_ms * _MS_NS)
-                          + given * _interval_ns(queue.settings.rate_per_day))
+            self._set_free(queue, max(queue.free_ns, executor.now_ms * _MS_NS)
+                           + given * _interval_ns(queue.settings.rate_per_day))
         return result, room, given
 
-    def set_free(self, queue: Queue, free_ns: int) -> None:
-        """Change the state of the queue's rate. 0 resets it."""
+    def change_rate(self, queue: Queue, old_per_day: int, new_per_day: int) -> None:
+        """Let the next delivery be due one new interval after the last. A queue without a rate
+        does not record its deliveries."""
+        free_ns = 0
+        if queue.free_ns and new_per_day and self._executor.state_version >= STEADY_SINCE:
+            free_ns = max(0, queue.free_ns - _interval_ns(old_per_day) + _interval_ns(new_per_day))
+        self._set_free(queue, free_ns)
+
+    def _set_free(self, queue: Queue, free_ns: int) -> None:
         if self._executor.journal is not None:
             self._executor.journal.append((setattr, queue, "free_ns", queue.free_ns))
         queue.free_ns = free_ns

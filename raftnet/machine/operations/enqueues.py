@@ -2,10 +2,10 @@
 ids, groups and jobs. Plain ones are in executor.py.
 
 Rules: an enqueue adds all of its messages or none. When a queue is full and its overflow goes to
-the dead letters, its oldest ready messages make room. One enqueue moves about as many as it brings,
-so a queue whose maximum was lowered a lot reaches it over several enqueues. In an atomic list,
-which may be undone and repeated, that also counts against what the request may move. The time to
-live begins when the message is first ready.
+the dead letters, its oldest ready messages make room, and then those that wait behind others of
+their group. One enqueue moves about as many as it brings, so a queue whose maximum was lowered a
+lot reaches it over several enqueues. In an atomic list, which may be undone and repeated, that also
+counts against what the request may move. The time to live begins when the message is first ready.
 """
 
 from raftnet.machine.contents.dedup import Dedup
@@ -19,7 +19,7 @@ from raftnet.machine.operations.handlers import (FULL, LIMIT, OK, REPLY_FULL, Pr
                                                  handles)
 from raftnet.machine.paging.page import Body
 from raftnet.wire import commands, jobs, queuecommands
-from raftnet.wire.operations import Operation
+from raftnet.wire.operations import STEADY_SINCE, Operation
 from raftnet.wire.queuecommands import Overflow
 from raftnet.wire.queueresults import Event, Reason, encode_enqueue_with_result, encode_tags
 
@@ -50,7 +50,7 @@ class Enqueues:
             if type(first_id) is not int:
                 return first_id
         else:
-            refusal = self.make_room(name, queue, messages)
+            refusal = self.make_room(name, queue, messages, _NO_OPTIONS)
             if refusal is not None:
                 return refusal
             first_id = self._executor.next_message_id
@@ -106,7 +106,7 @@ class Enqueues:
                 return next_id
         else:
             if new and queue.settings is not None:
-                refusal = self.make_room(name, queue, new)
+                refusal = self.make_room(name, queue, new, options)
                 if refusal is not None:
                     return refusal
             next_id = executor.next_message_id
@@ -168,7 +168,7 @@ class Enqueues:
 
     # --- room
 
-    def make_room(self, name: bytes, queue: Queue, messages: list[bytes],
+    def make_room(self, name: bytes, queue: Queue, messages: list[bytes], options: Options,
                   is_alone: bool = False) -> Result | None:
         """Let the messages fit into the queue's maxima, or return the refusal. `is_alone` says that
         the open journal belongs to this enqueue, and not to a transaction."""
@@ -181,17 +181,19 @@ class Enqueues:
         if full is None:
             return None
         dead = self._deliveries.dead_letters_of(name, queue)
-        away = queue.held() - queue.ready()
+        away, away_bytes = queue.held() - queue.ready(), queue.away_bytes
+        if queue.groups is not None and self._executor.state_version >= STEADY_SINCE:
+            away, away_bytes = away - queue.behind(), away_bytes - queue.groups.behind_bytes
         if (settings.overflow == _REFUSE or not dead
                 or messages_max and away + count > messages_max
-                or bytes_max and queue.away_bytes + size > bytes_max):
+                or bytes_max and away_bytes + size > bytes_max):
             return FULL, full
-        return self._bury_oldest(name, queue, dead, count, size, is_alone)
+        return self._bury_oldest(name, queue, dead, count, size, group_of(options[3]), is_alone)
 
     def _bury_oldest(self, name: bytes, queue: Queue, dead: bytes, count: int,
-                     size: int, is_alone: bool) -> Result | None:
-        """Until so many more messages of that size fit, which they would without the ready ones; or
-        until the work is done that they are worth."""
+                     size: int, group: bytes, is_alone: bool) -> Result | None:
+        """Make dead letters until `count` new messages of `size` bytes fit, or the work of one
+        enqueue is done. The caller has checked that enough messages can be removed."""
         executor, config = self._executor, self._config
         own = count + size // config.overflow_extra_bytes
         allowed = min(own + config.overflow_extra_max, executor.moves)
@@ -199,13 +201,19 @@ class Enqueues:
             allowed = max(allowed, own)     # done once, and no more than the command has bytes
         for _ in range(allowed):
             item = queue.take_oldest()
-            if executor.journal is not None:
-                executor.journal.append((queue.put_back, [item]))
+            if item is None:
+                # The new messages' own group goes first, so that a busy group spares the others.
+                message = queue.groups.first_behind(group) or queue.groups.behind.first()[2]
+                executor.groups_and_jobs.remove_behind(queue, message)
+            else:
+                message = queue.message_of(item)
+                if executor.journal is not None:
+                    executor.journal.append((queue.put_back, [item]))
             executor.touched(name)
-            message = queue.message_of(item)
             count_events(executor, queue, _OVERFLOW)
             if message.tags:
-                executor.groups_and_jobs.fail(name, queue, message, groupsandjobs.DEAD)
+                executor.groups_and_jobs.fail(name, queue, message, groupsandjobs.DEAD,
+                                              is_inside=item is not None)
             self._deliveries.bury(name, dead, message, Event(
                 0, executor.now_ms, executor.index, message.deliveries, _OVERFLOW, b"", b""))
             executor.moves = max(0, executor.moves - 1)

@@ -271,8 +271,9 @@ class QueueOperations:
     def _set(self, queue: Queue, settings: Settings | None) -> None:
         executor, before = self._executor, queue.settings
         executor.configured += (settings is not None) - (before is not None)
-        if before is not None and before.rate_per_day != (settings and settings.rate_per_day):
-            executor.limits.set_free(queue, 0)
+        rate_per_day = (settings or DEFAULTS).rate_per_day
+        if before is not None and before.rate_per_day != rate_per_day:
+            executor.limits.change_rate(queue, before.rate_per_day, rate_per_day)
         queue.settings = settings
         queue.update_ordinary()
         if executor.journal is not None:

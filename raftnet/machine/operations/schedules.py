@@ -19,7 +19,7 @@ from raftnet.machine.operations.handlers import (
 )
 from raftnet.machine.operations.pairlisting import prepare_page
 from raftnet.wire import jobs, schedules
-from raftnet.wire.operations import Operation
+from raftnet.wire.operations import STEADY_SINCE, Operation
 from raftnet.wire.pages import Cursor
 from raftnet.wire.schedules import TICK_PLACEHOLDER, Schedule, Tick
 
@@ -79,6 +79,11 @@ class Schedules:
         elif before._replace(version=0, last_s=0, next_s=0, offset_s=0) == wanted:
             return EMPTY, b""
         after = wanted._replace(version=executor.index, last_s=before.last_s if before else 0)
+        if (before is not None and (before.rule, before.zone) == (wanted.rule, wanted.zone)
+                and executor.state_version >= STEADY_SINCE):
+            # The version stays too, so the leader's plan and a TICK in flight remain valid.
+            after = after._replace(version=before.version, next_s=before.next_s,
+                                   offset_s=before.offset_s)
         self.set(key, after if wanted.rule else None)
         if executor.journal is not None:
             executor.journal.append((self.set, key, before))

@@ -124,7 +124,7 @@ class Topics:
         enqueues = executor.enqueues
         for name, queue in queues:
             if queue.settings is not None:
-                refusal = enqueues.make_room(name, queue, messages, is_alone)
+                refusal = enqueues.make_room(name, queue, messages, options, is_alone)
                 if refusal is not None:
                     status, maximum = refusal
                     return (executor.text(FULL, b"%b of subscriber %b" % (maximum, name))

@@ -226,7 +226,8 @@ class Growth:
                 self.bytes += self._once((target, priority), INDEX_BYTES)
             if settings is not None and settings.overflow:
                 evicted = count + size // config.overflow_extra_bytes + config.overflow_extra_max
-                self.bytes += min(evicted, queue.ready() + count) * (SPECIAL_BYTES + EVENT_BYTES)
+                evicted = min(evicted, queue.ready() + queue.behind() + count)
+                self.bytes += evicted * (SPECIAL_BYTES + EVENT_BYTES)
                 self._queue(self._executor.deliveries.dead_letters_of(target, queue))
             if queue.waiters:
                 served = len(queue.waiters) * queue.first_waiter().count

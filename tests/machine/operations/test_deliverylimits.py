@@ -61,7 +61,33 @@ class RateTest(JobCase):
         self.assertEqual([self.served(at=at) for at in (719_899, 719_900)], [[], [1]])
         self.assertEqual(self.served(at=1_439_900), [2])
 
-    def test_only_a_new_rate_resets_the_state(self):
+    def test_the_next_delivery_is_due_one_new_interval_after_the_last(self):
+        self.configure(rate_per_day=PER_SECOND)
+        self.assertEqual(self.take(at=1_000), "m")
+        self.assert_undone(encode_configure(b"q", {Setting.RATE_PER_DAY: 2}))
+        for rate in (PER_SECOND, 1, PER_SECOND // 4, PER_SECOND // 4):
+            self.configure(rate_per_day=rate)
+            self.assertEqual(self.take(), "")
+        self.assertEqual([self.take(at=4_899), self.take(at=4_900)], ["", "m"])     # 100 ms early
+
+    def test_a_waiter_follows_a_changed_rate(self):
+        self.configure(rate_per_day=PER_SECOND)
+        self.take(at=1_000)
+        self.wait(1)
+        for seconds in (8, 2):
+            self.configure(rate_per_day=PER_SECOND // seconds)
+            self.assertEqual(self.machine.next_deadline_ms(), 900 + 1_000 * seconds)
+        self.assertEqual([self.served(at=2_899), self.served(at=2_900)], [[], [1]])
+
+    def test_a_rate_that_was_removed_starts_with_one_delivery(self):
+        self.configure(rate_per_day=1)
+        self.take()
+        for rate in (0, 1, 2):
+            self.configure(rate_per_day=rate)
+        self.assertEqual([self.take(), self.take()], ["m", ""])
+
+    def test_a_new_rate_resets_the_state_before_state_version_5(self):
+        self.machine.state_version = 4
         self.configure(rate_per_day=1)
         self.take()
         self.configure(rate_per_day=1, backoff_ms=5)

@@ -147,6 +147,60 @@ class LeavingTest(JobCase):
         self.grouped("a4")
         self.assertEqual((self.ready(b"q.dead"), self.take()), ("a1", "a2 a3 a4"))
 
+    def test_overflow_takes_messages_behind_if_none_is_ready(self):
+        for maximum in ({"messages_max": 3}, {"bytes_max": 6}):
+            with self.subTest(maximum):
+                self.start()
+                self.configure(overflow=Overflow.DEAD_LETTER, **maximum)
+                self.grouped("a1 a2 a3")
+                (a1,) = self.lease()
+                self.assert_undone(send_command(b"a4", b"a5", group=b"a"))
+                self.grouped("a4 a5 a6")
+                self.assertEqual(self.one(send_command(b"a7", b"a8", b"a9", group=b"a"))[0],
+                                 Status.FULL)       # the lease stays
+                self.assertEqual((self.ready(b"q.dead"), self.ready()), ("a2 a3 a4", ""))
+                self.ack(a1)
+                self.assertEqual(self.take(), "a5 a6")
+
+    def test_overflow_takes_ready_messages_then_the_own_group_then_the_first_group(self):
+        self.configure(messages_max=7, overflow=Overflow.DEAD_LETTER)
+        self.grouped("b1 a1 b2 b3 a2 a3")
+        self.lease(2)
+        self.grouped("c1 b4 b5")
+        self.put(b"plain")
+        self.assertEqual((self.ready(b"q.dead"), self.ready()), ("c1 b2 a2", "plain"))
+
+    def test_overflow_of_messages_behind_is_bounded(self):
+        self.send(*[b"m"] * 100, group=b"a")
+        self.lease()
+        self.configure(messages_max=2, overflow=Overflow.DEAD_LETTER)
+        self.grouped("a1")
+        self.assertEqual(len(self.bodies(b"q.dead")), 17)
+
+    def test_a_subscriber_with_a_stuck_group_does_not_block_its_topic(self):
+        self.configure(messages_max=2, overflow=Overflow.DEAD_LETTER)
+        self.subscribe(b"q")
+        self.subscribe(b"r")
+        self.grouped("a1", queue=b"t")
+        self.lease()
+        self.grouped("a2 a3 a4", queue=b"t")
+        self.assertEqual((self.take(queue=b"r"), self.ready(b"q.dead")), ("a1 a2 a3 a4", "a2 a3"))
+
+    def test_a_job_behind_fails_when_it_overflows(self):
+        self.configure(messages_max=2, overflow=Overflow.DEAD_LETTER)
+        _, second = self.send(b"a1", b"a2", group=b"a", keep_ms=1_000)
+        self.lease()
+        self.grouped("a3")
+        self.assertEqual(self.machine.executor.kv.by_key[b"q/jobs/%d" % second].value,
+                         b"failed\ndead")
+
+    def test_overflow_spares_messages_behind_before_state_version_5(self):
+        self.machine.state_version = 4
+        self.configure(messages_max=2, overflow=Overflow.DEAD_LETTER)
+        self.grouped("a1 a2")
+        self.lease()
+        self.assertEqual(self.one(send_command(b"a3", group=b"a")), (Status.FULL, b"messages_max"))
+
     def test_purge_spares_a_lease_which_still_holds_its_group(self):
         self.grouped("a1 a2 b1 b2 c1")
         self.grouped("a9", delay_ms=500)

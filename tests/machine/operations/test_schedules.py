@@ -34,13 +34,32 @@ class SchedulesTest(JobCase):
         self.tick(0, 60)
         self.assertEqual(self.one(encode_schedule(REPORT))[0], Status.EMPTY)
         self.tick(60, 120)
-        self.fine(encode_schedule(REPORT._replace(group=b"g", priority=3, ttl_ms=9)))
+        self.fine(encode_schedule(REPORT._replace(rule=b"every 1s", group=b"g", priority=3,
+                                                  ttl_ms=9)))
         version = self.machine.applied_index
         self.assertEqual([self.tick(120, 180), self.tick(0, 120), self.tick(0, 60, version),
                           self.tick(0, 61, version), self.tick(61, 62, version),
                           self.tick(62, 63, version)], [Status.EMPTY] * 3 + [Status.OK] * 3)
         self.assertEqual([(each.message, each.expires_ms) for each in self.inspected()],
                          [(b"at-61", 9), (b"at-60", 0)])
+
+    def test_a_new_message_keeps_the_plan(self):
+        self.tick(0, 60)
+        changed = REPORT._replace(message=b"new-{tick}", group=b"g", priority=3, ttl_ms=9)
+        self.assert_undone(encode_schedule(changed))
+        self.fine(encode_schedule(changed))
+        self.assertEqual(self.listed(), (False, [changed._replace(
+            message=b"", version=1, next_s=60, offset_s=-3_600)]))
+        self.assertEqual((self.tick(60, 120), self.take()), (Status.OK, "new-60"))
+
+    def test_a_new_zone_drops_the_plan_and_so_does_any_change_before_state_version_5(self):
+        for version, change in ((5, {"zone": b"Asia/Tokyo"}), (4, {"message": b"new"})):
+            self.start()
+            self.machine.state_version = version
+            self.fine(encode_schedule(REPORT))
+            self.assertEqual(self.tick(0, 60), Status.OK)
+            self.fine(encode_schedule(REPORT._replace(**change)))
+            self.assertEqual((self.tick(60, 120), self.listed()[1][0].next_s), (Status.EMPTY, 0))
 
     def test_a_tick_stays_due_while_a_subscriber_is_full(self):
         self.subscribe(b"a", b"q")

@@ -227,6 +227,18 @@ class TestStuckSchedules(TickerCase):
         self.wait(10)
         self.assertEqual((self.ticks(), self.findings()), ([2 * HOUR], []))
 
+    def test_a_tick_that_is_due_survives_a_new_message(self):
+        self.execute(queuecommands.encode_configure(b"q", {Setting.MESSAGES_MAX: 1}),
+                     commands.encode_enqueue(b"q", [b"%d" % START]))
+        self.schedule(b"0 * * * *")
+        self.jump(HOUR)
+        self.wait(1)
+        self.execute(schedules.encode_schedule(
+            Schedule(b"q", b"s", b"0 * * * *", b"UTC", message=b"+{tick}")))
+        self.assertEqual(self.ticks(), [0])
+        self.wait(10)
+        self.assertEqual(self.ticks(), [HOUR])
+
     def test_full_memory_keeps_the_tick_due(self):
         self.schedule(b"every 3600s")
         self.leader.memory_bytes = MEMORY
