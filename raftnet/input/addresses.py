@@ -18,6 +18,7 @@ INVISIBLE = "\u00a0\u00ad\u200b\u200c\u200d\u200e\u200f\u2060\ufeff"
 AROUND = QUOTES + INVISIBLE + " \t\r\n"       # left around a word by pasting
 _WIDE = str.maketrans("：，；．", ":,;.")       # of Chinese and Japanese keyboards
 _ENCRYPTED = ("https", "wss", "tls", "ssl", "amqps", "rediss")
+_USER = re.compile(r"^([^:@]*://)?.*@", re.DOTALL)
 
 
 def read_address(text: str) -> str:
@@ -31,6 +32,9 @@ def read_address(text: str) -> str:
 def _read_address(text: str) -> str:
     word = text.translate(_WIDE).strip(AROUND + ",;")
     scheme, mark, rest = word.partition("://")
+    text = _USER.sub(r"\1***@", text, 1).partition("?")[0]      # errors must show no password
+    if mark and (scheme.startswith("[") or "?" in rest):        # [ is from `node.py HOST PORT`
+        parse_address(word)
     if mark and scheme.lower() in _ENCRYPTED:
         raise MalformedError(f"{shown(text)}: nodes do not support {scheme}://, and it would not "
                              f"enable encryption; write {_host_and_port(rest)}, and for TLS use "
@@ -52,13 +56,13 @@ def _read_address(text: str) -> str:
 
 
 def _host_and_port(text: str) -> str:
-    return shortened(text.partition("/")[0].rpartition("@")[2])
+    return shortened(text.rpartition("@")[2].partition("/")[0])
 
 
 def read_addresses(text: str) -> list[str]:
     """Addresses with commas between them, or blanks, or semicolons; at least one."""
     words = re.split(r"[\s,;]+", text.translate(_WIDE).strip(AROUND + ",;"))
-    return [read_address(word) for word in words]
+    return [read_address(word) for word in ([text] if "@" in text else words)]
 
 
 def is_address(text: str) -> bool:

@@ -4,8 +4,7 @@ import re
 
 # The user part of a URL, or something like the part of a token after its name. The match is loose,
 # because a mistyped token is nearly as secret as a correct one.
-_TOKEN = re.compile(r"(?<=raftnet://)[^\s/@]+(?=@)|(?<=\.)00\w{30,}|\b\w{20,}(?=@)",
-                    re.IGNORECASE)
+_TOKEN = re.compile(r"(?<=://)[^\s/@]+(?=@)|(?<=\.)00\w{30,}|\b\w{20,}(?=@)", re.IGNORECASE)
 # An AWS secret access key looks like a node id, so it is recognised only after its name or key id.
 _SECRET_KEY = re.compile(r"""((?:secret_access_key|\.00[0-9a-f]{14})["' =,:]{1,8})(?!aws)\w{20,}""",
                          re.IGNORECASE)

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 
 from raftnet.errors import MalformedError
 from raftnet.input.addresses import AROUND, read_addresses
+from raftnet.wire.address import parse_address
 
 ROOT_NAME, ROOT_ID = "root", 0
 AWS_REGION = "local"        # AWS SDKs need a region; the web process accepts any
@@ -57,6 +58,8 @@ def is_url(text: str) -> bool:
 
 def read_url(text: str) -> tuple[list[str], Credential]:
     """Return the addresses and the credential of a URL. Raises MalformedError."""
+    if "://" in text and not text.strip(AROUND).lower().startswith(_SCHEME):
+        parse_address(text.strip(AROUND))       # its error names the scheme
     token, at, rest = text.strip(AROUND)[len(_SCHEME):].partition("@")
     if not is_url(text) or not at:
         raise MalformedError(f"a URL must have the form {_SCHEME}TOKEN@HOST:PORT,.../PIN: "

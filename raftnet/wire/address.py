@@ -17,6 +17,10 @@ def parse_address(text: str) -> tuple[str, int]:
     Raises MalformedError, with a text that says what is wrong and how it is written.
     """
     text = text.strip()
+    if "://" in text:                       # the rest of a URL may have a password
+        scheme = text.partition("://")[0].lstrip("[")[:16] + "://"
+        raise MalformedError(f"{scheme!r} does not belong in a node's address: write HOST:PORT, "
+                             "such as 127.0.0.1:5001, or the whole URL from `raftnet token url`")
     if len(text) > 2 * HOST_BYTES_MAX:      # too little is quoted to reveal a token's secret part
         raise MalformedError(f"{text[:16]!r}... is not an address: a host name can have at most "
                              f"{HOST_BYTES_MAX} bytes")
