@@ -32,6 +32,7 @@ from raftnet.client import Client
 from raftnet.client.core.endpoint import SECRET_VARIABLE, Endpoint, endpoint_of
 from raftnet.errors import MalformedError, RaftnetError
 from raftnet.input.repeats import RepeatWarningParser
+from raftnet.localcluster.processes import path_for_children
 from raftnet.raft.entry import Entry, EntryKind
 from raftnet.report.entries import entry_lines
 from raftnet.wire.address import PORT_MAX, parse_address
@@ -394,6 +395,7 @@ def main(argv: list[str]) -> int:
         try:
             if secret := arguments.secret or os.environ.get(SECRET_VARIABLE) or None:
                 endpoint_of(Endpoint(()), secret=secret)    # report a bad file before nodes start
+                secret = path_for_children(secret)
             hosts, counts = _prepare_network(arguments.netem, seed, stack)
             cluster = stack.enter_context(LocalCluster(
                 NODES, arguments.port, arguments.data, founders=False, hosts=hosts[:NODES],

@@ -54,6 +54,7 @@ except ImportError:             # Windows; whatever starts nodes comes by here
     sys.exit("nodes and their tools require Linux, macOS or WSL; only mqclient.py and the client "
              "library run on this system")
 
+_SECRET_COPIES = contextlib.ExitStack()     # of secrets from pipes; open until the process ends
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 NODE_PROGRAM = os.path.join(ROOT, "node.py")        # of a checkout
 HOST = "127.0.0.1"
@@ -159,8 +160,16 @@ def default_directory(addresses: Iterable[str], warn: Callable[[str], None] | No
     return os.path.join(ROOT, PARENT_NAME) if IS_CHECKOUT else installed_parent(addresses, warn)
 
 
+def path_for_children(path: str) -> str:
+    """Return a path at which other processes can read a secret file, while this one runs."""
+    from raftnet.security.secret import DESCRIPTORS, read_secret    # importing hashlib is slow
+    if os.path.isfile(path) and not path.startswith(DESCRIPTORS):
+        return os.path.abspath(path)
+    return _SECRET_COPIES.enter_context(read_secret(path).plain_file())
+
+
 def _secret_arguments(secret: SecretFiles) -> list[str]:
-    return [word for path in secret_paths(secret) for word in ("--secret", os.path.abspath(path))]
+    return [word for path in secret_paths(secret) for word in ("--secret", path_for_children(path))]
 
 
 def _endpoint(addresses: Iterable[str], arguments: list[str]) -> Endpoint:

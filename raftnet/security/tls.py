@@ -149,7 +149,8 @@ class Certificates:
         self._secrets: dict[ssl.SSLContext, Secret] = {}
         for secret in secrets:
             try:
-                self._secrets[server_context(secret.path)] = secret
+                with secret.plain_file() as path:
+                    self._secrets[server_context(path)] = secret
             except OSError as error:
                 raise damaged(secret.path, "OpenSSL rejects its key or certificate") from error
 

@@ -76,6 +76,40 @@ class SecretFileTest(unittest.TestCase):
         self.assertEqual(copy.credential(), secret().credential())
         Certificates([copy])
 
+    def test_other_encodings_and_layouts_work(self):
+        windows = self.text.replace("\n", "\r\n")
+        for data in (*((mark + windows).encode(encoding) for mark in ("\ufeff", "")
+                       for encoding in ("utf-16-le", "utf-16-be")),
+                     self.text.replace("\n", " ").encode()):
+            with self.subTest(data[:8]):
+                self.path.write_bytes(data)
+                copy = read_secret(self.path)
+                self.assertEqual(copy.credential(), secret().credential())
+                Certificates([copy])
+
+    def test_a_pipe_can_be_used_twice_and_is_not_mistaken_for_the_next(self):
+        for name in ("cluster", "other"):
+            reader, writer = os.pipe()
+            os.write(writer, Path(secret_file(name)).read_bytes())
+            os.close(writer)
+            with open(reader, "rb"):
+                for _ in range(2):
+                    piped = read_secret(f"/dev/fd/{reader}")
+                    self.assertEqual(piped.credential(), secret(name).credential())
+            Certificates([piped])
+            self.assertNotIn("PRIVATE", repr(piped))
+
+    def test_a_copy_is_private_and_temporary_and_a_plain_file_needs_none(self):
+        self.path.write_text(self.text, "utf-16")
+        for has_proc in (True, False):
+            with (mock.patch("os.path.isdir", os.path.isdir if has_proc else lambda _: False),
+                  read_secret(self.path).plain_file() as path):
+                self.assertEqual((Path(path).read_text(), os.stat(path).st_mode & 0o777),
+                                 (self.text, 0o600))
+            self.assertFalse(os.path.exists(path))
+        with secret().plain_file() as path:
+            self.assertEqual(path, secret_file())
+
     def test_a_key_of_another_certificate_is_refused(self):
         other = Path(secret_file("other")).read_text()
         self.path.write_text(other[:other.index("-----BEGIN CERT")]
