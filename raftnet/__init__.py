@@ -29,3 +29,15 @@ CLIENT_COMMAND = "mqclient.py" if IS_CHECKOUT else "raftnet"
 CLIENT_NAME = CLIENT_COMMAND.removesuffix(".py")        # before each line that it says
 CLUSTER_COMMAND = "python3 tools/localcluster.py" if IS_CHECKOUT else "raftnet cluster"
 WEB_COMMAND = "python3 tools/dashboard.py" if IS_CHECKOUT else "raftnet web"
+
+TYPE_CHECKING = False       # type checkers take it as true; importing `typing` is slow
+if TYPE_CHECKING:
+    from raftnet.client import *
+else:
+    def __getattr__(name):
+        """Return a public name of raftnet.client, which is loaded only then."""
+        if name[:1].isupper() or name == "unwrap_sqs":      # any other may be a submodule
+            import raftnet.client
+            if name in raftnet.client.__all__:
+                return getattr(raftnet.client, name)
+        raise AttributeError("module 'raftnet' has no attribute %r" % name)

@@ -117,5 +117,7 @@ def __getattr__(name: str) -> object:
 
 
 def __dir__() -> list[str]:
-    """What help() shows in full: the values and errors would fill thousands of lines."""
-    return ["Client", "Queue"]
+    """All public names, except for help(), whose pages for them would have thousands of lines."""
+    from traceback import walk_stack
+    callers = [frame.f_globals.get("__name__") for frame, _ in walk_stack(sys._getframe())]
+    return ["Client", "Queue"] if "pydoc" in callers else __all__

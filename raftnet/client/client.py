@@ -23,6 +23,7 @@ from raftnet.client.locks import Leadership, Lock
 from raftnet.client.queue import Queue
 from raftnet.client.values.endings import checked_ending
 from raftnet.client.values.messages import KeyItem
+from raftnet.client.values.options import Delay
 from raftnet.client.values.payloads import json_data
 from raftnet.client.values.receipts import LeasedMessage, Receipts
 from raftnet.client.values.times import Time, to_seconds
@@ -63,8 +64,8 @@ class Client(Runner):
     exactly once, and ends within its time limit (plus the time it was asked to wait) with a result,
     a RefusedError (not executed) or a NoAnswerError, which says whether the outcome is known. Wrong
     arguments raise a MalformedError. Texts are sent as UTF-8. A time is a number of seconds, a text
-    such as "5m", or a timedelta. With `local`, the address of a node, a look shows what that node
-    alone has, however old that is.
+    such as "5m", or a timedelta. A `delay_s` may also be a datetime with a time zone. With `local`,
+    the address of a node, a look shows what that node alone has, however old that is.
 
     A dequeue is at most once for a consumer that dies after it: the message is gone with it. After
     a lease it is delivered again.
@@ -169,12 +170,12 @@ class Client(Runner):
         that message is a job: bytes as they are, anything else as JSON."""
         return self._perform(leases.ack_of_program(self._caller, receipts_, result))
 
-    def nack(self, receipts_: Receipts, delay_s: Time | None = 0.0,
+    def nack(self, receipts_: Receipts, delay_s: Delay | None = 0.0,
              reason: str = "") -> list[Outcome]:
         """The messages come back after `delay_s`, at once to the head of their queue; None: after
         the queue's back-off, longer with each delivery. `reason` stands in their history."""
         return self._perform(leases.settle_of_program(
-            self._caller, receipts_, checked_ending("nack", delay_s, reason)))
+            self._caller, receipts_, checked_ending("nack", delay_s, reason), delay_s))
 
     def reject(self, receipts_: Receipts, reason: str = "") -> list[Outcome]:
         """Make the messages dead letters now, with `reason` in their history: DEAD_LETTERED. A
@@ -183,11 +184,11 @@ class Client(Runner):
         return self._perform(leases.settle_of_program(
             self._caller, receipts_, checked_ending("reject", 0.0, reason)))
 
-    def release(self, receipts_: Receipts, delay_s: Time = 0.0, reason: str = "") -> list[Outcome]:
+    def release(self, receipts_: Receipts, delay_s: Delay = 0.0, reason: str = "") -> list[Outcome]:
         """Give back messages whose jobs were not started. Unlike nack, this does not count as an
         attempt. If a node is too old for this, nack is sent instead; only that stores `reason`."""
         return self._perform(leases.settle_of_program(
-            self._caller, receipts_, checked_ending("release", delay_s, reason)))
+            self._caller, receipts_, checked_ending("release", delay_s, reason), delay_s))
 
     def extend(self, receipts_: Receipts, lease_s: Time) -> list[Outcome]:
         """The leases end `lease_s` seconds from now, whenever they would have."""

@@ -1,6 +1,7 @@
 """`Queue`, one queue of a cluster as a blocking client uses it; the rules are client.py's."""
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from datetime import tzinfo
 from types import EllipsisType
 from typing import Unpack, overload
 
@@ -11,14 +12,16 @@ from raftnet.client.calls import messages as by_id
 from raftnet.client.calls.queues import Moved
 from raftnet.client.consumer import Consumer
 from raftnet.client.values.checks import queue_name
-from raftnet.client.values.messages import IdOutcomes, Message, MessagePage, QueueSize
-from raftnet.client.values.payloads import json_data, json_list
+from raftnet.client.values.messages import Enqueued, IdOutcomes, Message, MessagePage, QueueSize
+from raftnet.client.values.options import Delay, Tag
+from raftnet.client.values.payloads import json_data, messages_or_json
 from raftnet.client.values.receipts import LeasedMessage
+from raftnet.client.values.settings import NamedDescription
 from raftnet.client.values.times import Time
 from raftnet.config import MachineConfig
-from raftnet.errors import MalformedError, RefusedError
+from raftnet.errors import RefusedError
 from raftnet.wire.listings import Waiter
-from raftnet.wire.queueresults import Description, Inspected, LeaseUnderWay
+from raftnet.wire.queueresults import Inspected, LeaseUnderWay
 
 _SHOWN_MAX = MachineConfig().shown_count_max
 
@@ -47,9 +50,9 @@ class Queue:
         self._caller = client._caller
         self._perform = client._perform
 
-    def enqueue(self, message: str | bytes | None = None, priority: int = 0, delay_s: Time = 0.0,
-                ttl_s: Time = 0.0, dedup: str | bytes | None = None, *,
-                json: object = ..., group: str | bytes | None = None, keep_s: Time = 0.0) -> int:
+    def enqueue(self, message: str | bytes | None = None, priority: int = 0, delay_s: Delay = 0.0,
+                ttl_s: Time = 0.0, dedup: Tag | None = None, *,
+                json: object = ..., group: Tag | None = None, keep_s: Time = 0.0) -> int:
         """Append one message; returns its id. When it returns, a quorum has it on disk. `json`: a
         message that is no text, but a dict, a list, a number; Message.json() gives it back.
 
@@ -60,15 +63,16 @@ class Queue:
         gives the id of the earlier message.
         Messages of one `group` (1 to 255 bytes) are delivered in order, one at a time. `keep_s`
         makes the message a job; see `submit`. If this name has subscribers, each gets a copy.
+        An int or UUID as `group` or `dedup` equals its text. `delay_s` may be an aware datetime.
         """
         if json is not ...:
             message = json_data(message, json)
         return self._perform(enqueues.enqueue(
             self._name, message, priority, delay_s, ttl_s, dedup, group, keep_s))
 
-    def submit(self, message: str | bytes | None = None, priority: int = 0, delay_s: Time = 0.0,
-               ttl_s: Time = 0.0, dedup: str | bytes | None = None, *, json: object = ...,
-               group: str | bytes | None = None, keep_s: Time = 3600.0) -> Job:
+    def submit(self, message: str | bytes | None = None, priority: int = 0, delay_s: Delay = 0.0,
+               ttl_s: Time = 0.0, dedup: Tag | None = None, *, json: object = ...,
+               group: Tag | None = None, keep_s: Time = 3600.0) -> Job:
         """Enqueue a job: a message whose result is stored for `keep_s` after it has ended. The
         other arguments are those of `enqueue`.
 
@@ -83,46 +87,52 @@ class Queue:
         """Return the job with this message id. This sends no request."""
         return Job(self._client, self._name, id)
 
-    def enqueue_batch(self, messages: list[str | bytes] | None = None, priority: int = 0,
-                      delay_s: Time = 0.0, ttl_s: Time = 0.0,
-                      dedup: list[str | bytes] | None = None, *, json: object = ...,
-                      group: str | bytes | None = None, keep_s: Time = 0.0) -> list[int]:
+    def enqueue_batch(self, messages: Iterable[str | bytes] | None = None, priority: int = 0,
+                      delay_s: Delay = 0.0, ttl_s: Time = 0.0,
+                      dedup: Sequence[Tag] | None = None, *, json: object = ...,
+                      group: Tag | None = None, keep_s: Time = 0.0) -> Enqueued:
         """Append all of the messages or none, next to each other; returns their ids. `json`: a list
         of such ones. `dedup` has an id for each message, "" for none; the result's `duplicates`
         then are the places of those that were there before. Raises StateRefusedError where the
         queue is full."""
-        if json is not ...:
-            messages = json_list(messages, json)
-        elif messages is None:
-            raise MalformedError("pass either a list of messages or json=")
+        messages = messages_or_json(messages, json)
         return self._perform(enqueues.enqueue_batch(
             self._name, messages, priority, delay_s, ttl_s, dedup, group, keep_s))
 
-    def enqueue_command(self, messages: list[str | bytes], priority: int = 0, delay_s: Time = 0.0,
-                        ttl_s: Time = 0.0, dedup: list[str | bytes] | None = None, *,
-                        group: str | bytes | None = None, keep_s: Time = 0.0) -> bytes:
+    def enqueue_command(self, messages: Iterable[str | bytes] | None = None, priority: int = 0,
+                        delay_s: Delay = 0.0, ttl_s: Time = 0.0,
+                        dedup: Sequence[Tag] | None = None, *, json: object = ...,
+                        group: Tag | None = None, keep_s: Time = 0.0) -> bytes:
         """What enqueue_batch sends, without its session; raises as that does."""
-        return enqueues.encode_enqueue(self._name, messages, priority, delay_s, ttl_s, dedup,
-                                       group, keep_s)
+        return enqueues.encode_enqueue(self._name, messages_or_json(messages, json), priority,
+                                       delay_s, ttl_s, dedup, group, keep_s)
 
-    def enqueue_many(self, messages: Iterable[str | bytes], *, group: str | bytes | None = None,
-                     keep_s: Time = 0.0) -> list[int]:
-        """Append the messages of any iterable, each by itself, pipelined; returns their ids."""
-        return list(self.enqueue_stream(messages, group=group, keep_s=keep_s))
+    def enqueue_many(self, messages: Iterable[str | bytes] | None = None, *, json: object = ...,
+                     group: Tag | None = None, keep_s: Time = 0.0) -> list[int]:
+        """Append the messages of any iterable, each by itself, pipelined; returns their ids.
+        `json`: an iterable of JSON values, instead of `messages`."""
+        return list(self.enqueue_stream(messages, json=json, group=group, keep_s=keep_s))
 
-    def enqueue_stream(self, messages: Iterable[str | bytes | None], priority: int = 0,
-                       delay_s: Time = 0.0, ttl_s: Time = 0.0, refusals: bool = False, *,
-                       group: str | bytes | None = None,
+    def enqueue_stream(self, messages: Iterable[str | bytes | None] | None = None,
+                       priority: int = 0, delay_s: Delay = 0.0, ttl_s: Time = 0.0,
+                       refusals: bool = False, *, json: object = ..., group: Tag | None = None,
                        keep_s: Time = 0.0) -> Iterator[int | RefusedError]:
         """Append the messages as the ids are taken from this generator, pipelined; yields an id
         for each, in order. A None among them says: send what waits, and yield all ids up to here.
 
         Each message is appended or refused by itself: with `refusals`, a RefusedError comes in the
         place of the id; without, the first is raised, and messages behind it that were sent with it
-        may be in the queue. Between two answers at most `timeout_s` pass.
+        may be in the queue. Between two answers at most `timeout_s` pass. `json`: see enqueue_many.
         """
+        messages = messages_or_json(messages, json)
         encode = enqueues.stream_encoder(self._name, priority, delay_s, ttl_s, group, keep_s)
         return Stream(self._client, self._name, encode, refusals).ids(messages)
+
+    @overload
+    def dequeue(self, wait_s: Time = 0.0, lease_s: None = None) -> Message | None: ...
+
+    @overload
+    def dequeue(self, wait_s: Time = 0.0, lease_s: Time = ...) -> LeasedMessage | None: ...
 
     def dequeue(self, wait_s: Time = 0.0, lease_s: Time | None = None) -> Message | None:
         """Take the first message; None where none came within `wait_s` seconds. With `lease_s` it
@@ -241,10 +251,10 @@ class Queue:
         return self._perform(queues.peek(self._name, count, local))
 
     def size(self, local: str | None = None) -> QueueSize:
-        """How many messages are ready, and their bytes."""
+        """How many messages are ready, and their bytes. The result is false if none is ready."""
         return self._perform(queues.size(self._name, local))
 
-    def describe(self, local: str | None = None) -> Description:
+    def describe(self, local: str | None = None) -> NamedDescription:
         """How much is ready, delayed, leased, and all settings. Read a setting by its name in
         `configure`, as settings["ttl"], or by its Setting; settings.by_name() returns all.
         `behind` counts the messages that wait for their turn in one of the `groups`."""
@@ -347,12 +357,13 @@ class Queue:
         return self._perform(topics.subscribe(self._name, topic, False))
 
     def schedule(self, name: str, message: str | bytes | None = None,
-                 every_s: Time | None = None, cron: str | None = None, zone: str | None = None, *,
-                 json: object = ..., group: str | bytes | None = None, priority: int = 0,
-                 ttl_s: Time = 0.0) -> bool:
+                 every_s: Time | None = None, cron: str | None = None,
+                 zone: str | tzinfo | None = None, *, json: object = ..., group: Tag | None = None,
+                 priority: int = 0, ttl_s: Time = 0.0) -> bool:
         """Have the cluster enqueue a message (at most 64 KiB) every `every_s` whole seconds, or by
-        a `cron` rule in a time `zone` (default: UTC). "{tick}" in the message becomes the Unix time
-        of the tick. This replaces the queue's schedule of that name."""
+        a `cron` rule in a time `zone`: a name such as "Europe/Berlin", or a ZoneInfo (default:
+        UTC). "{tick}" in the message becomes the Unix time of the tick. This replaces the queue's
+        schedule of that name."""
         if json is not ...:
             message = json_data(message, json)
         return self._perform(schedules.schedule(

@@ -28,6 +28,7 @@ A condition is one of:
     {"kv": KEY, "version": N}    (0: it is absent)
     {"queue": QUEUE, "at_least": N, "at_most": N}    {"leased": RECEIPT}
 
+A "group" or an ID may also be an int or a UUID, and a "delay" a datetime with a time zone.
 Errors name the place, counted from 1. A list that is read from JSON is to be read with json_object,
 so that a key that stands in an object twice is an error too.
 """

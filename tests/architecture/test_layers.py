@@ -32,8 +32,12 @@ UNMARKED = "tests/tools/delayed_bench.py"       # a long test, named in pyprojec
 # These use the client through its public attributes only.
 CLIENT_USERS = ("raftnet.cli.", "raftnet.web.", "raftnet.report.", "raftnet.zatt.")
 
-# The one import that may point up and close a cycle: the executor holds the parts that it calls.
+# The only imports that may point up and close a cycle; none runs when its module is imported. The
+# executor holds the parts that it calls, a message knows its client, and `raftnet` offers the names
+# of the library.
 EXECUTOR_TYPE = "if TYPE_CHECKING:\n    from raftnet.machine.executor import Executor"
+NAMING_THE_CLIENT = ("raftnet", "raftnet.client.values.receipts")
+DEFERRED_CLIENT = re.compile(r"(?m)^( +)(from raftnet\.client import .*|import raftnet\.client)$")
 
 # What each part may import of the project, itself included. A part is the longest prefix here.
 _GROUND = {"raftnet", "raftnet.errors", "raftnet.config"}
@@ -338,7 +342,10 @@ class TestLayers(unittest.TestCase):
             with open(os.path.join(ROOT, path), encoding="utf-8") as file:
                 text = file.read()
             is_handler = module.startswith("raftnet.machine.")
-            tree = ast.parse(text.replace(EXECUTOR_TYPE, "\n") if is_handler else text, path)
+            code = text.replace(EXECUTOR_TYPE, "\n") if is_handler else text
+            if module in NAMING_THE_CLIENT:
+                code = DEFERRED_CLIENT.sub(r"\1pass", code)
+            tree = ast.parse(code, path)
             if module.startswith(("raftnet.client.", *CLIENT_USERS)):
                 cls.trees[module] = tree
             if re.search(r"Hello\([^)]*ROLE_CLIENT", text) and not module.startswith("tests"):

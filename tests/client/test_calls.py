@@ -90,7 +90,7 @@ class MessagesTest(CallsCase):
     def test_wrong_arguments_ask_for_nothing(self) -> None:
         for wrong in ((1, 0, 0.0, 0.0, None), ("x", 8, 0.0, 0.0, None),
                       ("x", False, 0.0, 0.0, None), ("x", 0, None, 0.0, None),
-                      ("x", 0, 0.0, "", None), ("x", 0, 0.0, 0.0, 5)):
+                      ("x", 0, 0.0, "", None), ("x", 0, 0.0, 0.0, 0.5)):
             with self.subTest(wrong), self.assertRaises(MalformedError):
                 enqueues.enqueue(b"q", *wrong)
 

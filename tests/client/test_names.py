@@ -6,6 +6,7 @@ import inspect
 import pkgutil
 import pydoc
 import re
+import subprocess
 import sys
 import typing
 import unittest
@@ -13,6 +14,7 @@ import unittest
 import raftnet.client
 from raftnet import errors
 from raftnet.client import Client, Queue
+from tools.processes import ROOT
 
 # Those that a caller never names: a plain function is passed.
 _PLAIN = {raftnet.client.client.Progress}
@@ -99,6 +101,23 @@ class Names(unittest.TestCase):
             self.assertRegex(text, rf"{name}\([\s|]*self")
         for name in raftnet.client.__all__:
             self.assertRegex(raftnet.client.__doc__, rf"\b{name}\b")
+
+    def test_dir_lists_all(self):
+        self.assertEqual(dir(raftnet.client), raftnet.client.__all__)
+        self.assertIn("LeasedMessage", dict(inspect.getmembers(raftnet.client)))
+
+    def test_the_top_package_has_all(self):
+        for name in raftnet.client.__all__:
+            self.assertIs(getattr(raftnet, name), getattr(raftnet.client, name))
+        self.assertFalse(hasattr(raftnet, "Clint"))
+
+    def test_the_top_package_loads_the_library_only_for_its_names(self):
+        program = ("import os, sys; before = set(sys.modules)\n"
+                   "import raftnet; print(*set(sys.modules) - before)\n"
+                   "from raftnet import errors; print('raftnet.client' in sys.modules)\n"
+                   "from raftnet import Client; print(Client.__name__, 'asyncio' in sys.modules)")
+        printed = subprocess.check_output([sys.executable, "-c", program], cwd=ROOT, text=True)
+        self.assertEqual(printed, "raftnet\nFalse\nClient False\n")
 
     def test_all_is_there(self):
         self.assertEqual(raftnet.client.__all__, sorted(raftnet.client.__all__))

@@ -12,8 +12,10 @@ from raftnet.client.calls import enqueues
 from raftnet.client.calls.messages import ListingOptions
 from raftnet.client.calls.state import CallerState
 from raftnet.client.queue import Queue
+from raftnet.client.values import payloads
 from raftnet.client.values.checks import queue_name
-from raftnet.client.values.messages import MessagePage
+from raftnet.client.values.messages import Message, MessagePage
+from raftnet.client.values.options import Delay, Tag
 from raftnet.client.values.receipts import AsyncLeasedMessage
 from raftnet.client.values.times import Time
 from raftnet.errors import RefusedError
@@ -65,24 +67,38 @@ class AsyncQueue:
         """Return the job with this message id. This sends no request."""
         return AsyncJob(self._client, self._name, id)
 
-    async def enqueue_many(self, messages: Messages, *, group: str | bytes | None = None,
-                           keep_s: Time = 0.0) -> list[int]:
+    async def enqueue_many(self, messages: Messages | None = None, *, json: object = ...,
+                           group: Tag | None = None, keep_s: Time = 0.0) -> list[int]:
         """Append the messages of any iterable, also an asynchronous one, each by itself, pipelined;
-        returns their ids."""
-        return [found async for found in self.enqueue_stream(messages, group=group, keep_s=keep_s)
-                if not isinstance(found, RefusedError)]
+        returns their ids. `json`: such an iterable of JSON values, instead of `messages`."""
+        stream = self.enqueue_stream(messages, json=json, group=group, keep_s=keep_s)
+        return [found async for found in stream if not isinstance(found, RefusedError)]
 
-    def enqueue_stream(self, messages: MessagesAndNone, priority: int = 0, delay_s: Time = 0.0,
-                       ttl_s: Time = 0.0, refusals: bool = False, *,
-                       group: str | bytes | None = None,
+    def enqueue_stream(self, messages: MessagesAndNone | None = None, priority: int = 0,
+                       delay_s: Delay = 0.0, ttl_s: Time = 0.0, refusals: bool = False, *,
+                       json: object = ..., group: Tag | None = None,
                        keep_s: Time = 0.0) -> AsyncIterator[int | RefusedError]:
         """As Queue.enqueue_stream; the messages may come from an asynchronous iterable."""
+        if messages is None and isinstance(json, AsyncIterable):
+            messages = (payloads.json_data(None, value) async for value in json)
+        elif messages is None or json is not ...:
+            messages = payloads.messages_or_json(messages, json)
         encode = enqueues.stream_encoder(self._name, priority, delay_s, ttl_s, group, keep_s)
         return AsyncStream(self._client, self._name, encode, refusals).ids(messages)
 
     # --- dequeueing
 
-    dequeue = awaited(Queue.dequeue)
+    if TYPE_CHECKING:           # `awaited` would keep only the first overload
+        @overload
+        async def dequeue(self, wait_s: Time = 0.0, lease_s: None = None) -> Message | None: ...
+
+        @overload
+        async def dequeue(self, wait_s: Time = 0.0,
+                          lease_s: Time = ...) -> AsyncLeasedMessage | None: ...
+
+        async def dequeue(self, *arguments: Any, **options: Any) -> Any: ...
+    else:
+        dequeue = awaited(Queue.dequeue)
     dequeue_many = awaited(Queue.dequeue_many)
     dequeue_pieces = iterated(Queue.dequeue_pieces)
     lease = awaited(Queue.lease, list[AsyncLeasedMessage])
@@ -132,7 +148,7 @@ class AsyncQueue:
     leases = awaited(Queue.leases)
     waiters = awaited(Queue.waiters)
 
-    if TYPE_CHECKING:           # `awaited` would keep only the first overload
+    if TYPE_CHECKING:
         @overload
         async def inspect(self, limit: int = 10,
                           local: str | None = None) -> tuple[int, list[Inspected]]: ...

@@ -1,7 +1,8 @@
 """Enqueues. `queue` is always the queue's name as bytes."""
 
 import functools
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any
 
 from raftnet.client.calls.steps import OPERATION_AT, Command, Steps, read_id
 from raftnet.client.calls.transactions import check_dedup_ids, check_priority
@@ -14,6 +15,13 @@ from raftnet.client.values.checks import (
     milliseconds,
 )
 from raftnet.client.values.messages import Enqueued, read_ids
+from raftnet.client.values.options import (
+    Delay,
+    Tag,
+    fixed_delay,
+    is_due_time,
+    time_until,
+)
 from raftnet.client.values.times import Time
 from raftnet.errors import MalformedError
 from raftnet.wire import commands, jobs, queuecommands, queueresults
@@ -22,39 +30,47 @@ from raftnet.wire.operations import Operation
 _encoder = functools.lru_cache(enqueue_encoder)     # calls in a loop repeat the queue
 
 
-def enqueue(queue: bytes, message: str | bytes, priority: int, delay_s: Time, ttl_s: Time,
-            dedup: str | bytes | None, group: str | bytes | None = None,
+def enqueue(queue: bytes, message: str | bytes, priority: int, delay_s: Delay, ttl_s: Time,
+            dedup: Tag | None, group: Tag | None = None,
             keep_s: Time = 0.0) -> Command[int]:
     """Enqueue one message and return its id."""
     data = message_data(message)
     if _is_plain(priority, delay_s, ttl_s) and dedup is None and group is None and not keep_s:
         return Command(_encoder(queue)(data), read_id)
-    command = encode_enqueue(queue, [data], priority, delay_s, ttl_s,
-                             None if dedup is None else [dedup], group, keep_s)
-    return Command(command, lambda _, payload: _read_enqueued(payload, 1)[0])
+    command, marked = _encoded(queue, [data], priority, delay_s, ttl_s,
+                               None if dedup is None else [dedup], group, keep_s)
+    return Command(command, lambda _, payload: _read_enqueued(payload, 1)[0], marked=marked)
 
 
-def enqueue_batch(queue: bytes, messages: list[str | bytes], priority: int, delay_s: Time,
-                  ttl_s: Time, dedup: list[str | bytes] | None, group: str | bytes | None = None,
-                  keep_s: Time = 0.0) -> Steps[list[int]]:
+def enqueue_batch(queue: bytes, messages: Iterable[str | bytes], priority: int, delay_s: Delay,
+                  ttl_s: Time, dedup: Sequence[Tag] | None, group: Tag | None = None,
+                  keep_s: Time = 0.0) -> Steps[Enqueued]:
     """Enqueue all of the messages or none, and return their ids."""
     messages = list(messages)
     if not messages:
-        return []
-    command = encode_enqueue(queue, messages, priority, delay_s, ttl_s, dedup, group, keep_s)
+        return Enqueued([])
+    command, marked = _encoded(queue, messages, priority, delay_s, ttl_s, dedup, group, keep_s)
     count = len(messages)
     if command[OPERATION_AT] == Operation.ENQUEUE:
-        return (yield Command(command, lambda _, payload: list(read_ids(payload, count))))
-    return (yield Command(command, lambda _, payload: _read_enqueued(payload, count)))
+        return (yield Command(command, lambda _, payload: Enqueued([], read_ids(payload, count))))
+    return (yield Command(command, lambda _, payload: _read_enqueued(payload, count), 0.0, marked))
 
 
-def encode_enqueue(queue: bytes, messages: list[str | bytes], priority: int = 0,
-                   delay_s: Time = 0.0, ttl_s: Time = 0.0,
-                   dedup: list[str | bytes] | None = None, group: str | bytes | None = None,
+def _encoded(queue: bytes, messages: Sequence[str | bytes], priority: int, delay_s: Delay,
+             *options: Any) -> tuple[bytes, bytes | None]:
+    """Return the command, and the `marked` of its Command."""
+    encode = functools.partial(encode_enqueue, queue, messages, priority)
+    return encode(delay_s, *options), (
+        encode(fixed_delay(delay_s), *options) if is_due_time(delay_s) else None)
+
+
+def encode_enqueue(queue: bytes, messages: Iterable[str | bytes], priority: int = 0,
+                   delay_s: Delay = 0.0, ttl_s: Time = 0.0,
+                   dedup: Sequence[Tag] | None = None, group: Tag | None = None,
                    keep_s: Time = 0.0) -> bytes:
     """Return the oldest command that has these options: ENQUEUE, ENQUEUE_WITH or SEND."""
     data = [message_data(message) for message in messages]
-    is_plain = _is_plain(priority, delay_s, ttl_s)
+    is_plain, delay_s = _is_plain(priority, delay_s, ttl_s), time_until(delay_s)
     ids = check_dedup_ids(dedup, len(data))
     if group is not None or keep_s:
         command = jobs.encode_send(jobs.Send(
@@ -70,10 +86,13 @@ def encode_enqueue(queue: bytes, messages: list[str | bytes], priority: int = 0,
     return command
 
 
-def stream_encoder(queue: bytes, priority: int, delay_s: Time, ttl_s: Time,
-                   group: str | bytes | None = None,
+def stream_encoder(queue: bytes, priority: int, delay_s: Delay, ttl_s: Time,
+                   group: Tag | None = None,
                    keep_s: Time = 0.0) -> Callable[[bytes], bytes]:
     """Return the function that encodes the command for each message of a stream."""
+    due, delay_s = delay_s, time_until(delay_s)
+    if is_due_time(due):            # later messages need a shorter delay
+        return lambda data: encode_enqueue(queue, [data], priority, due, ttl_s, None, group, keep_s)
     if group is not None or keep_s:
         return queuecommands.alike_encoder(
             encode_enqueue(queue, [b""], priority, delay_s, ttl_s, None, group, keep_s))
@@ -83,13 +102,14 @@ def stream_encoder(queue: bytes, priority: int, delay_s: Time, ttl_s: Time,
     return queuecommands.enqueue_with_encoder(queue, priority, delay_ms, ttl_ms)
 
 
-def _is_plain(priority: int, delay_s: Time, ttl_s: Time) -> bool:
+def _is_plain(priority: int, delay_s: Delay, ttl_s: Time) -> bool:
     """Return whether a plain ENQUEUE is enough. Raises MalformedError for an invalid option."""
     if (not (priority or delay_s or ttl_s) and type(priority) is int
             and type(delay_s) is type(ttl_s) is float):         # the defaults
         return True
-    delay_ms, ttl_ms = milliseconds(delay_s, "delay_s"), milliseconds(ttl_s, "ttl_s")
-    return not (check_priority(priority) or delay_ms or ttl_ms)
+    delay_ms, ttl_ms = milliseconds(time_until(delay_s), "delay_s"), milliseconds(ttl_s, "ttl_s")
+    # A due time that has passed keeps the form of its command, whose reply a resumed call reads.
+    return not (check_priority(priority) or delay_ms or ttl_ms or is_due_time(delay_s))
 
 
 def _read_enqueued(payload: bytes, count: int) -> Enqueued:

@@ -8,6 +8,7 @@ from raftnet.client.calls.steps import Command, Steps, in_newest_form
 from raftnet.client.calls.transactions import Reader, decode_outcomes, encode_list
 from raftnet.client.values.checks import queue_name
 from raftnet.client.values.endings import Verb, checked_ending
+from raftnet.client.values.options import fixed_delay, is_due_time
 from raftnet.client.values.receipts import note_outcomes
 from raftnet.client.values.settings import normalized
 from raftnet.client.values.times import to_seconds
@@ -18,14 +19,17 @@ _LEASE_VERBS: tuple[Verb | Literal["extend"], ...] = ("ack", "nack", "reject", "
 def execute(caller: CallerState, operations: list[dict], when: list[dict] | None) -> Steps[list]:
     """Run all operations if all conditions in `when` hold, and return a value for each."""
     command, readers = encode_list(operations, when)
-    newest = command
+    newest = marked = command
+    if any(is_due_time(operation.get("delay")) for operation in operations):
+        marked, _ = encode_list([each | {"delay": fixed_delay(each["delay"])} if "delay" in each
+                                 else each for each in operations], when)
     if any("lease" in operation for operation in operations):
         newest, _ = encode_list(operations, when, newest=True)
         readers = [_reader_of_lease(caller, operation) if "lease" in operation else reader
                    for operation, reader in zip(operations, readers, strict=True)]
 
     def ask(form: bytes) -> Command[list]:
-        return Command(form, read, marked=command)
+        return Command(form, read, marked=marked)
 
     def read(_: int, payload: bytes) -> list:
         outcomes = decode_outcomes(payload, readers)

@@ -23,6 +23,7 @@ from raftnet.client.values.checks import (
     short_text,
 )
 from raftnet.client.values.endings import ACK, Ending, checked_ending
+from raftnet.client.values.options import Delay, fixed_delay, is_due_time, time_until
 from raftnet.client.values.receipts import (
     LeasedMessage,
     Receipts,
@@ -121,11 +122,11 @@ def ack_of_program(caller: CallerState, receipts: Receipts,
     return command
 
 
-def settle_of_program(caller: CallerState, receipts: Receipts,
-                      ending: Ending) -> Operation[list[Outcome]]:
+def settle_of_program(caller: CallerState, receipts: Receipts, ending: Ending,
+                      delay_s: Delay | None = None) -> Operation[list[Outcome]]:
     """Settle messages at the program's request, and notify their consume() loops."""
     receipts = messages_of(caller, receipts)
-    operation = settle(caller, receipts, ending)
+    operation = settle(caller, receipts, ending, delay_s)
     note_settling(receipts, ending.verb)
     return operation
 
@@ -150,27 +151,35 @@ def ack_results(messages: list[LeasedMessage],
         outcome for (outcome,) in decode_outcomes(payload, list(readers))])
 
 
-def nack(receipts: Receipts, delay_s: Time | None, reason: str) -> Command[list[Outcome]]:
+def nack(receipts: Receipts, delay_s: Delay | None, reason: str) -> Command[list[Outcome]]:
     """Give the messages back to their queue. The delivery counts as an attempt."""
-    ending = checked_ending("nack", delay_s, reason)
-    delay_ms = None if delay_s is None else milliseconds(delay_s, "delay_s")
-    command = queuecommands.encode_nack(parse_receipts(receipts), delay_ms, reason_text(reason))
-    return _command(command, receipts, ending)
+    ending, text = checked_ending("nack", delay_s, reason), reason_text(reason)
+    return _delaying(lambda found, delay_ms: queuecommands.encode_nack(found, delay_ms, text),
+                     receipts, ending, delay_s)
 
 
-def release(receipts: Receipts, delay_s: Time = 0.0, reason: str = "") -> Steps[list[Outcome]]:
+def release(receipts: Receipts, delay_s: Delay = 0.0, reason: str = "") -> Steps[list[Outcome]]:
     """Give the messages back without counting an attempt. An older cluster gets a nack with
     `reason` instead."""
     # Not in_newest_form: after a refusal it would also avoid forms that the cluster does know.
     return _or_else(release_command(receipts, delay_s, reason), nack(receipts, delay_s, reason))
 
 
-def release_command(receipts: Receipts, delay_s: Time = 0.0,
+def release_command(receipts: Receipts, delay_s: Delay = 0.0,
                     reason: str = "") -> Command[list[Outcome]]:
     """Return a release alone, which an older cluster refuses."""
-    command = queuecommands.encode_release(parse_receipts(receipts),
-                                           milliseconds(delay_s, "delay_s"))
-    return _command(command, receipts, checked_ending("release", delay_s, reason))
+    return _delaying(queuecommands.encode_release, receipts,
+                     checked_ending("release", delay_s, reason), delay_s)
+
+
+def _delaying(encode: Callable[[Any, Any], bytes], receipts: Receipts, ending: Ending,
+              delay_s: Delay | None) -> Command[list[Outcome]]:
+    def with_delay(convert: Callable[[Delay], Time]) -> bytes:
+        return encode(parse_receipts(receipts),
+                      None if delay_s is None else milliseconds(convert(delay_s), "delay_s"))
+
+    command = _command(with_delay(time_until), receipts, ending)
+    return command._replace(marked=with_delay(fixed_delay)) if is_due_time(delay_s) else command
 
 
 def _or_else(newer: Command[list[Outcome]], older: Command[list[Outcome]]) -> Steps[list[Outcome]]:
@@ -189,9 +198,10 @@ def reject(receipts: Receipts, reason: str) -> Steps[list[Outcome]]:
                              "reject requires")
 
 
-def settle(caller: CallerState, receipts: Receipts, ending: Ending) -> Operation[list[Outcome]]:
-    """Send any Ending."""
-    verb, delay_s, reason = ending
+def settle(caller: CallerState, receipts: Receipts, ending: Ending,
+           given: Delay | None = None) -> Operation[list[Outcome]]:
+    """Send any Ending. `given` is its delay as the program passed it, possibly a due time."""
+    verb, delay_s, reason = ending.verb, given or ending.delay_s, ending.reason
     if verb == "ack":
         return ack(receipts)
     if verb == "nack":

@@ -6,6 +6,7 @@ are given in any form of times.py, and travel as milliseconds.
 
 from collections.abc import Iterable
 
+from raftnet.client.values.options import Tag, tag_text
 from raftnet.client.values.statuses import LIMIT_MEANING
 from raftnet.client.values.times import FORMS, Time, to_seconds
 from raftnet.config import MachineConfig, WireConfig
@@ -55,8 +56,9 @@ def message_data(message: str | bytes, noun: str = "message") -> bytes:
     if isinstance(message, str):
         message = to_bytes(message)
     elif not isinstance(message, (bytes, bytearray, memoryview)):
+        way = "json=" if noun == "message" else "kv_put with json=, or json.dumps(),"
         raise MalformedError(f"a {noun} must be str or bytes, not {type(message).__name__}; use "
-                             "json= for lists, dicts and numbers")
+                             f"{way} for lists, dicts and numbers")
     if len(message) > _LIMITS.message_bytes_max:
         raise RefusedError(ErrorCode.TOO_LARGE, f"the {noun} is too large: {len(message)} bytes "
                            f"(maximum: {_LIMITS.message_bytes_max})",
@@ -96,9 +98,9 @@ def short_name(name: str | bytes, what: str) -> bytes:
     return data
 
 
-def group_name(group: str | bytes | None) -> bytes:
+def group_name(group: Tag | None) -> bytes:
     """Return a group as bytes, which are empty for None. Raises MalformedError."""
-    return b"" if group is None else short_name(group, "a group")
+    return b"" if group is None else short_name(tag_text(group, "a group"), "a group")
 
 
 def reason_text(text: str | bytes, bytes_max: int = REASON_BYTES_MAX) -> bytes:

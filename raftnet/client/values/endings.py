@@ -11,7 +11,7 @@ from raftnet.client.values.checks import (
     milliseconds,
     reason_text,
 )
-from raftnet.client.values.times import Time
+from raftnet.client.values.options import Delay, time_until
 from raftnet.errors import ErrorCode, MalformedError, RaftnetError, RefusedError
 
 FULL_DELAY_S = 2.0          # before a job is retried that failed because the nodes' memory is full
@@ -34,18 +34,19 @@ class Reject(Exception):
 
 
 class Retry(Exception):
-    """A job's request to retry its message after `delay_s`, or after the queue's backoff if that is
-    None. Raise it in a worker's function or inside `with message:`. The attempt counts towards the
-    delivery limit. An invalid delay raises MalformedError."""
+    """A job's request to retry its message after `delay_s`, which may be a datetime, or after the
+    queue's backoff if that is None. Raise it in a worker's function or inside `with message:`. The
+    attempt counts towards the delivery limit. An invalid delay raises MalformedError."""
 
     delay_s: float | None = None
     reason = ""
     __reduce__ = RaftnetError.__reduce__
 
-    def __init__(self, delay_s: Time | None = None, reason: str = "") -> None:
+    def __init__(self, delay_s: Delay | None = None, reason: str = "") -> None:
         super().__init__(reason or "retry requested")
         self.reason = reason
         if delay_s is not None:
+            delay_s = time_until(delay_s)
             self.delay_s = bounded_milliseconds(delay_s, "delay_s", "delay_ms_max") / 1000
 
 
@@ -61,10 +62,10 @@ class Ending(NamedTuple):
 ACK = Ending("ack")
 
 
-def checked_ending(verb: Verb, delay_s: Time | None, reason: str) -> Ending:
+def checked_ending(verb: Verb, delay_s: Delay | None, reason: str) -> Ending:
     """Return the Ending for a call's arguments, with plain values. Raises MalformedError."""
-    return Ending(verb, None if delay_s is None else milliseconds(delay_s, "delay_s") / 1000,
-                  reason_text(reason).decode("utf-8", "surrogateescape"))
+    seconds = None if delay_s is None else milliseconds(time_until(delay_s), "delay_s") / 1000
+    return Ending(verb, seconds, reason_text(reason).decode("utf-8", "surrogateescape"))
 
 
 def ending_after(error: BaseException | None, with_place: bool = False) -> Ending:

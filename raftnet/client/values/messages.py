@@ -56,17 +56,21 @@ class KeyItem(kvcommands.KvItem):
 
 
 class QueueSize(NamedTuple):
-    """How much waits in a queue."""
+    """The ready messages of a queue, and their bytes. It is false if no message is ready, even if
+    others are leased or delayed: Queue.describe counts those."""
 
     messages: int
     bytes: int
 
+    def __bool__(self) -> bool:
+        return self.messages > 0
 
-class Enqueued(list):
+
+class Enqueued(list[int]):
     """The ids of messages; `duplicates` are the places, from 0, of those that were there before."""
 
-    def __init__(self, found: list[tuple[int, bool]]):
-        super().__init__(message_id for message_id, _ in found)
+    def __init__(self, found: list[tuple[int, bool]], new_ids: range = range(0)):
+        super().__init__(new_ids or (message_id for message_id, _ in found))
         self.duplicates = [place for place, (_, duplicate) in enumerate(found) if duplicate]
 
 

@@ -11,12 +11,13 @@ import socket
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from raftnet.client.core.logs import warn
 from raftnet.client.values.checks import U64_MAX
 from raftnet.client.values.endings import Ending, ending_after, is_request, reason_of
 from raftnet.client.values.messages import Message
+from raftnet.client.values.options import Delay
 from raftnet.client.values.statuses import is_too_old
 from raftnet.client.values.times import Time
 from raftnet.errors import MalformedError, RaftnetError
@@ -24,6 +25,9 @@ from raftnet.input.quoting import shown
 from raftnet.wire import queueresults
 from raftnet.wire.commands import Status
 from raftnet.wire.queueresults import Outcome
+
+if TYPE_CHECKING:
+    from raftnet.client import AsyncClient, Client
 
 CONSUMER_BYTES_MAX = 255
 _tags_of = operator.attrgetter("group", "keep_ms")
@@ -128,12 +132,14 @@ class LeasedMessage(_Leased):
     """
 
     __slots__ = ()
+    if TYPE_CHECKING:
+        client: Client
 
     def ack(self, result: object = None) -> Outcome:
         """Acknowledge it, with a job's result; see Client.ack. STALE: its lease had ended."""
         return self._taker.ack(self, result)[0]
 
-    def nack(self, delay_s: Time | None = 0.0, reason: str = "") -> Outcome:
+    def nack(self, delay_s: Delay | None = 0.0, reason: str = "") -> Outcome:
         """It comes back after `delay_s`; None: after the queue's back-off."""
         return self._taker.nack(self, delay_s, reason)[0]
 
@@ -180,12 +186,14 @@ class AsyncLeasedMessage(_Leased):
     """
 
     __slots__ = ()
+    if TYPE_CHECKING:
+        client: AsyncClient
 
     async def ack(self, result: object = None) -> Outcome:
         """Acknowledge it, with a job's result; see Client.ack. STALE: its lease had ended."""
         return (await self._taker.ack(self, result))[0]
 
-    async def nack(self, delay_s: Time | None = 0.0, reason: str = "") -> Outcome:
+    async def nack(self, delay_s: Delay | None = 0.0, reason: str = "") -> Outcome:
         """It comes back after `delay_s`; None: after the queue's back-off."""
         return (await self._taker.nack(self, delay_s, reason))[0]
 

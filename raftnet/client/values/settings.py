@@ -5,7 +5,7 @@ and sizes may also be given as text, such as "5m" or "64M". A rate is per second
 "100/m".
 """
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from raftnet.client.values.checks import U64_MAX, milliseconds, queue_name
 from raftnet.errors import MalformedError
@@ -14,6 +14,7 @@ from raftnet.input.quantities import read_size
 from raftnet.input.quoting import shown
 from raftnet.input.rates import DAY_S, read_rate
 from raftnet.wire.queuecommands import Expired, Overflow, Setting
+from raftnet.wire.queueresults import Description
 
 NAMES = {
     "dead_letter": Setting.DEAD_LETTER, "delivery_limit": Setting.DELIVERY_LIMIT,
@@ -61,6 +62,14 @@ class Settings(dict):
     def by_name(self) -> dict[str, Any]:
         """Return all settings as arguments for `configure`."""
         return {name: self[name] for name in NAMES if name in self}
+
+
+if TYPE_CHECKING:
+    class NamedDescription(Description):
+        """The Description that a client returns, whose settings can be read by name."""
+        settings: Settings
+else:
+    NamedDescription = Description
 
 
 def setting_value(name: str, value: Any) -> tuple[int, int | bytes]:
