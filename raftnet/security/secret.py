@@ -8,16 +8,15 @@ import hmac
 import os
 import re
 import stat
-import tempfile
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from tempfile import NamedTemporaryFile
 
 from raftnet.errors import MalformedError, os_error_text
 from raftnet.security.credentials import ROOT_ID, ROOT_NAME, Credential, read_token
 
 SECRET_LABEL, SECRET_BYTES = "RAFTNET SECRET", 32
 _FILE_BYTES_MAX = 64 * 1024
-_LABELS = "EC PRIVATE KEY", "CERTIFICATE", SECRET_LABEL
 DESCRIPTORS = "/dev/fd/", "/dev/stdin", "/proc/self/"      # child processes have other ones
 _piped: dict[object, bytes] = {}        # by device and inode: a pipe can be read only once
 
@@ -36,19 +35,14 @@ class Secret:
     def plain_file(self) -> Iterator[str]:
         """Provide a path that OpenSSL and child processes can read: that of the file, or of a
         private copy. On Linux the copy is only in memory. Raises OSError."""
-        with contextlib.ExitStack() as stack:
-            if not self.pem:
-                yield self.path
-                return
-            if hasattr(os, "memfd_create") and os.path.isdir("/proc/self/fd"):
-                stack.callback(os.close, descriptor := os.memfd_create("secret"))
-                path = f"{os.path.realpath('/proc/self')}/fd/{descriptor}"
-            else:
-                path = os.path.join(stack.enter_context(tempfile.TemporaryDirectory()), "secret")
-            with open(path, "wb") as file:
-                os.chmod(path, 0o600)
-                file.write(self.pem)
-            yield path
+        if not self.pem:
+            yield self.path
+            return
+        has_memfd = hasattr(os, "memfd_create") and os.path.isdir("/proc/self/fd")
+        with open(os.memfd_create("secret"), "wb") if has_memfd else NamedTemporaryFile() as copy:
+            os.fchmod(copy.fileno(), 0o600)
+            os.write(copy.fileno(), self.pem)
+            yield f"{os.path.realpath('/proc/self')}/fd/{copy.fileno()}" if has_memfd else copy.name
 
     def credential(self, name: str = ROOT_NAME, token_id: int = ROOT_ID) -> Credential:
         """Return the credential of the token with this name and id; by default, that of root."""
@@ -84,13 +78,14 @@ def read_secret(path: str | os.PathLike[str]) -> Secret:
         why = os_error_text(error) if isinstance(error, OSError) else error
         raise MalformedError(f"cannot read the secret file {path!r}: {why}; pass the path of the "
                              "file created by `raftnet secret new`") from error
-    text = data if b"-----BEGIN" in data else data.replace(b"\0", b"")      # ASCII from UTF-16
-    blocks = _, certificate, key = [_read_block(path, text, label) for label in _LABELS]
+    text = data if b"-----BEGIN" in data else data.translate(None, b"\0\xfe\xff")    # from UTF-16
+    pem = b"\n".join([*text.splitlines(), b""])
+    _, certificate, key = (_read_block(path, pem, label)
+                           for label in ("EC PRIVATE KEY", "CERTIFICATE", SECRET_LABEL))
     if len(key) != SECRET_BYTES:
         raise damaged(path, f"its {SECRET_LABEL} has {len(key)} bytes, not {SECRET_BYTES}")
     if pipe:
         _piped[pipe] = data
-    pem = b"".join(map(_write_block, _LABELS, blocks))
     is_public = os.name == "posix" and status.st_mode & stat.S_IROTH
     return Secret(os.path.abspath(path), pin_of(certificate), key, "all users can read the secret "
                   f"file {path!r}: restrict it with chmod 600" if is_public else "",
@@ -101,11 +96,6 @@ def damaged(path: str, reason: str) -> MalformedError:
     """Return the error for a secret file that cannot be used."""
     return MalformedError(f"{path!r} is not a complete secret file ({reason}): copy it again from "
                           "another node, or from the machine where you ran `raftnet secret new`")
-
-
-def _write_block(label: str, data: bytes) -> bytes:
-    lines = "\n".join(re.findall(".{1,64}", base64.b64encode(data).decode()))
-    return f"-----BEGIN {label}-----\n{lines}\n-----END {label}-----\n".encode()
 
 
 def _read_block(path: str, data: bytes, label: str) -> bytes:

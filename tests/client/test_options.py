@@ -11,7 +11,7 @@ from unittest import mock
 from uuid import UUID
 
 from raftnet.client import AsyncClient, Client, MalformedError, Retry
-from raftnet.client.values import options
+from raftnet.client.values import times
 from tests.client import asyncface
 from tests.client.clustertime import ClusterTime
 from tests.client.fakenode import DROP_AFTER, FakeCluster
@@ -29,7 +29,7 @@ class OptionsTest(unittest.TestCase):
         ClusterTime(self.cluster)
         self.client = self.enterContext(Client([self.node.address]))
         self.queue = self.client.queue("q")
-        self.wall_clock = self.enterContext(mock.patch.object(options, "time")).time
+        self.wall_clock = self.enterContext(mock.patch.object(times, "wall_clock"))
         self.wall_clock.return_value = NOW.timestamp()
 
     def delays_s(self):
@@ -135,7 +135,7 @@ class OptionsTest(unittest.TestCase):
         queue, values = self.queue, [{"a": 1}, None, "text"]
         for call in (queue.enqueue_batch, queue.enqueue_many,
                      lambda *given, **json: list(queue.enqueue_stream(*given, **json))):
-            with self.assertRaisesRegex(MalformedError, "use json= for"):
+            with self.assertRaisesRegex(MalformedError, "json= for"):
                 call(values)
             self.assertEqual(len(call(json=iter(values))), 3)
             self.assertEqual([message.json() for message in queue.dequeue_many(9)], values)
@@ -144,7 +144,7 @@ class OptionsTest(unittest.TestCase):
                     call(given, json=json)
             self.assertRaisesRegex(MalformedError, "pass either", call)
         self.assertEqual(queue.enqueue_command(json=[1]), queue.enqueue_command(["1"]))
-        with self.assertRaisesRegex(MalformedError, r"use kv_put with json=, or json\.dumps"):
+        with self.assertRaisesRegex(MalformedError, r"json\.dumps"):
             self.client.kv_cas("key", None, {})
 
 

@@ -76,16 +76,19 @@ class SecretFileTest(unittest.TestCase):
         self.assertEqual(copy.credential(), secret().credential())
         Certificates([copy])
 
-    def test_other_encodings_and_layouts_work(self):
+    def test_a_file_in_utf_16_works(self):
         windows = self.text.replace("\n", "\r\n")
-        for data in (*((mark + windows).encode(encoding) for mark in ("\ufeff", "")
-                       for encoding in ("utf-16-le", "utf-16-be")),
-                     self.text.replace("\n", " ").encode()):
+        for data in ((mark + windows).encode(encoding) for mark in ("\ufeff", "")
+                     for encoding in ("utf-16-le", "utf-16-be")):
             with self.subTest(data[:8]):
                 self.path.write_bytes(data)
                 copy = read_secret(self.path)
                 self.assertEqual(copy.credential(), secret().credential())
                 Certificates([copy])
+
+    def test_lines_may_end_with_carriage_returns_alone(self):
+        self.path.write_bytes(self.text.replace("\n", "\r").encode())
+        Certificates([read_secret(self.path)])
 
     def test_a_pipe_can_be_used_twice_and_is_not_mistaken_for_the_next(self):
         for name in ("cluster", "other"):

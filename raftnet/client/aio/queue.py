@@ -88,17 +88,6 @@ class AsyncQueue:
 
     # --- dequeueing
 
-    if TYPE_CHECKING:           # `awaited` would keep only the first overload
-        @overload
-        async def dequeue(self, wait_s: Time = 0.0, lease_s: None = None) -> Message | None: ...
-
-        @overload
-        async def dequeue(self, wait_s: Time = 0.0,
-                          lease_s: Time = ...) -> AsyncLeasedMessage | None: ...
-
-        async def dequeue(self, *arguments: Any, **options: Any) -> Any: ...
-    else:
-        dequeue = awaited(Queue.dequeue)
     dequeue_many = awaited(Queue.dequeue_many)
     dequeue_pieces = iterated(Queue.dequeue_pieces)
     lease = awaited(Queue.lease, list[AsyncLeasedMessage])
@@ -148,7 +137,16 @@ class AsyncQueue:
     leases = awaited(Queue.leases)
     waiters = awaited(Queue.waiters)
 
-    if TYPE_CHECKING:
+    if TYPE_CHECKING:           # `awaited` would keep only the first overload
+        @overload
+        async def dequeue(self, wait_s: Time = 0.0, lease_s: None = None) -> Message | None: ...
+
+        @overload
+        async def dequeue(self, wait_s: Time = 0.0,
+                          lease_s: Time = ...) -> AsyncLeasedMessage | None: ...
+
+        async def dequeue(self, *arguments: Any, **options: Any) -> Any: ...
+
         @overload
         async def inspect(self, limit: int = 10,
                           local: str | None = None) -> tuple[int, list[Inspected]]: ...
@@ -159,7 +157,7 @@ class AsyncQueue:
 
         async def inspect(self, *arguments: Any, **options: Any) -> Any: ...
     else:
-        inspect = awaited(Queue.inspect)
+        dequeue, inspect = awaited(Queue.dequeue), awaited(Queue.inspect)
 
     # --- managing the queue
 

@@ -2,7 +2,6 @@
 
 import functools
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any
 
 from raftnet.client.calls.steps import OPERATION_AT, Command, Steps, read_id
 from raftnet.client.calls.transactions import check_dedup_ids, check_priority
@@ -15,13 +14,7 @@ from raftnet.client.values.checks import (
     milliseconds,
 )
 from raftnet.client.values.messages import Enqueued, read_ids
-from raftnet.client.values.options import (
-    Delay,
-    Tag,
-    fixed_delay,
-    is_due_time,
-    time_until,
-)
+from raftnet.client.values.options import Delay, Tag, fixed_delay
 from raftnet.client.values.times import Time
 from raftnet.errors import MalformedError
 from raftnet.wire import commands, jobs, queuecommands, queueresults
@@ -31,14 +24,15 @@ _encoder = functools.lru_cache(enqueue_encoder)     # calls in a loop repeat the
 
 
 def enqueue(queue: bytes, message: str | bytes, priority: int, delay_s: Delay, ttl_s: Time,
-            dedup: Tag | None, group: Tag | None = None,
-            keep_s: Time = 0.0) -> Command[int]:
+            dedup: Tag | None, group: Tag | None = None, keep_s: Time = 0.0) -> Command[int]:
     """Enqueue one message and return its id."""
     data = message_data(message)
     if _is_plain(priority, delay_s, ttl_s) and dedup is None and group is None and not keep_s:
         return Command(_encoder(queue)(data), read_id)
-    command, marked = _encoded(queue, [data], priority, delay_s, ttl_s,
-                               None if dedup is None else [dedup], group, keep_s)
+    ids, fixed = None if dedup is None else [dedup], fixed_delay(delay_s)
+    command = encode_enqueue(queue, [data], priority, delay_s, ttl_s, ids, group, keep_s)
+    marked = (encode_enqueue(queue, [data], priority, fixed, ttl_s, ids, group, keep_s)
+              if fixed else None)
     return Command(command, lambda _, payload: _read_enqueued(payload, 1)[0], marked=marked)
 
 
@@ -49,19 +43,12 @@ def enqueue_batch(queue: bytes, messages: Iterable[str | bytes], priority: int, 
     messages = list(messages)
     if not messages:
         return Enqueued([])
-    command, marked = _encoded(queue, messages, priority, delay_s, ttl_s, dedup, group, keep_s)
-    count = len(messages)
+    count, fixed, options = len(messages), fixed_delay(delay_s), (ttl_s, dedup, group, keep_s)
+    command = encode_enqueue(queue, messages, priority, delay_s, *options)
+    marked = encode_enqueue(queue, messages, priority, fixed, *options) if fixed else None
     if command[OPERATION_AT] == Operation.ENQUEUE:
         return (yield Command(command, lambda _, payload: Enqueued([], read_ids(payload, count))))
     return (yield Command(command, lambda _, payload: _read_enqueued(payload, count), 0.0, marked))
-
-
-def _encoded(queue: bytes, messages: Sequence[str | bytes], priority: int, delay_s: Delay,
-             *options: Any) -> tuple[bytes, bytes | None]:
-    """Return the command, and the `marked` of its Command."""
-    encode = functools.partial(encode_enqueue, queue, messages, priority)
-    return encode(delay_s, *options), (
-        encode(fixed_delay(delay_s), *options) if is_due_time(delay_s) else None)
 
 
 def encode_enqueue(queue: bytes, messages: Iterable[str | bytes], priority: int = 0,
@@ -70,7 +57,7 @@ def encode_enqueue(queue: bytes, messages: Iterable[str | bytes], priority: int 
                    keep_s: Time = 0.0) -> bytes:
     """Return the oldest command that has these options: ENQUEUE, ENQUEUE_WITH or SEND."""
     data = [message_data(message) for message in messages]
-    is_plain, delay_s = _is_plain(priority, delay_s, ttl_s), time_until(delay_s)
+    is_plain = _is_plain(priority, delay_s, ttl_s)
     ids = check_dedup_ids(dedup, len(data))
     if group is not None or keep_s:
         command = jobs.encode_send(jobs.Send(
@@ -87,19 +74,15 @@ def encode_enqueue(queue: bytes, messages: Iterable[str | bytes], priority: int 
 
 
 def stream_encoder(queue: bytes, priority: int, delay_s: Delay, ttl_s: Time,
-                   group: Tag | None = None,
-                   keep_s: Time = 0.0) -> Callable[[bytes], bytes]:
+                   group: Tag | None = None, keep_s: Time = 0.0) -> Callable[[bytes], bytes]:
     """Return the function that encodes the command for each message of a stream."""
-    due, delay_s = delay_s, time_until(delay_s)
-    if is_due_time(due):            # later messages need a shorter delay
-        return lambda data: encode_enqueue(queue, [data], priority, due, ttl_s, None, group, keep_s)
-    if group is not None or keep_s:
-        return queuecommands.alike_encoder(
-            encode_enqueue(queue, [b""], priority, delay_s, ttl_s, None, group, keep_s))
-    if _is_plain(priority, delay_s, ttl_s):
+    def encode(data: bytes) -> bytes:
+        return encode_enqueue(queue, [data], priority, delay_s, ttl_s, None, group, keep_s)
+
+    if _is_plain(priority, delay_s, ttl_s) and group is None and not keep_s:
         return enqueue_encoder(queue)
-    delay_ms, ttl_ms = milliseconds(delay_s, "delay_s"), milliseconds(ttl_s, "ttl_s")
-    return queuecommands.enqueue_with_encoder(queue, priority, delay_ms, ttl_ms)
+    # With a due time, later messages need a shorter delay.
+    return encode if fixed_delay(delay_s) else queuecommands.alike_encoder(encode(b""))
 
 
 def _is_plain(priority: int, delay_s: Delay, ttl_s: Time) -> bool:
@@ -107,9 +90,9 @@ def _is_plain(priority: int, delay_s: Delay, ttl_s: Time) -> bool:
     if (not (priority or delay_s or ttl_s) and type(priority) is int
             and type(delay_s) is type(ttl_s) is float):         # the defaults
         return True
-    delay_ms, ttl_ms = milliseconds(time_until(delay_s), "delay_s"), milliseconds(ttl_s, "ttl_s")
+    delay_ms, ttl_ms = milliseconds(delay_s, "delay_s"), milliseconds(ttl_s, "ttl_s")
     # A due time that has passed keeps the form of its command, whose reply a resumed call reads.
-    return not (check_priority(priority) or delay_ms or ttl_ms or is_due_time(delay_s))
+    return not (check_priority(priority) or delay_ms or ttl_ms or fixed_delay(delay_s))
 
 
 def _read_enqueued(payload: bytes, count: int) -> Enqueued:

@@ -8,7 +8,7 @@ from raftnet.client.calls.steps import Command, Steps, in_newest_form
 from raftnet.client.calls.transactions import Reader, decode_outcomes, encode_list
 from raftnet.client.values.checks import queue_name
 from raftnet.client.values.endings import Verb, checked_ending
-from raftnet.client.values.options import fixed_delay, is_due_time
+from raftnet.client.values.options import fixed_delay
 from raftnet.client.values.receipts import note_outcomes
 from raftnet.client.values.settings import normalized
 from raftnet.client.values.times import to_seconds
@@ -20,9 +20,9 @@ def execute(caller: CallerState, operations: list[dict], when: list[dict] | None
     """Run all operations if all conditions in `when` hold, and return a value for each."""
     command, readers = encode_list(operations, when)
     newest = marked = command
-    if any(is_due_time(operation.get("delay")) for operation in operations):
-        marked, _ = encode_list([each | {"delay": fixed_delay(each["delay"])} if "delay" in each
-                                 else each for each in operations], when)
+    if any(fixed_delay(operation.get("delay")) for operation in operations):
+        marked, _ = encode_list([one | {"delay": fixed} if (fixed := fixed_delay(one.get("delay")))
+                                 else one for one in operations], when)
     if any("lease" in operation for operation in operations):
         newest, _ = encode_list(operations, when, newest=True)
         readers = [_reader_of_lease(caller, operation) if "lease" in operation else reader

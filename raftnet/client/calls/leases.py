@@ -23,7 +23,7 @@ from raftnet.client.values.checks import (
     short_text,
 )
 from raftnet.client.values.endings import ACK, Ending, checked_ending
-from raftnet.client.values.options import Delay, fixed_delay, is_due_time, time_until
+from raftnet.client.values.options import Delay, fixed_delay
 from raftnet.client.values.receipts import (
     LeasedMessage,
     Receipts,
@@ -153,9 +153,11 @@ def ack_results(messages: list[LeasedMessage],
 
 def nack(receipts: Receipts, delay_s: Delay | None, reason: str) -> Command[list[Outcome]]:
     """Give the messages back to their queue. The delivery counts as an attempt."""
-    ending, text = checked_ending("nack", delay_s, reason), reason_text(reason)
-    return _delaying(lambda found, delay_ms: queuecommands.encode_nack(found, delay_ms, text),
-                     receipts, ending, delay_s)
+    ending = checked_ending("nack", delay_s, reason)
+    delay_ms = None if delay_s is None else milliseconds(delay_s, "delay_s")
+    command = queuecommands.encode_nack(parse_receipts(receipts), delay_ms, reason_text(reason))
+    marked = nack(receipts, fixed, reason).command if (fixed := fixed_delay(delay_s)) else None
+    return _command(command, receipts, ending)._replace(marked=marked)
 
 
 def release(receipts: Receipts, delay_s: Delay = 0.0, reason: str = "") -> Steps[list[Outcome]]:
@@ -168,18 +170,11 @@ def release(receipts: Receipts, delay_s: Delay = 0.0, reason: str = "") -> Steps
 def release_command(receipts: Receipts, delay_s: Delay = 0.0,
                     reason: str = "") -> Command[list[Outcome]]:
     """Return a release alone, which an older cluster refuses."""
-    return _delaying(queuecommands.encode_release, receipts,
-                     checked_ending("release", delay_s, reason), delay_s)
-
-
-def _delaying(encode: Callable[[Any, Any], bytes], receipts: Receipts, ending: Ending,
-              delay_s: Delay | None) -> Command[list[Outcome]]:
-    def with_delay(convert: Callable[[Delay], Time]) -> bytes:
-        return encode(parse_receipts(receipts),
-                      None if delay_s is None else milliseconds(convert(delay_s), "delay_s"))
-
-    command = _command(with_delay(time_until), receipts, ending)
-    return command._replace(marked=with_delay(fixed_delay)) if is_due_time(delay_s) else command
+    command = queuecommands.encode_release(parse_receipts(receipts),
+                                           milliseconds(delay_s, "delay_s"))
+    marked = release_command(receipts, fixed).command if (fixed := fixed_delay(delay_s)) else None
+    ending = checked_ending("release", delay_s, reason)
+    return _command(command, receipts, ending)._replace(marked=marked)
 
 
 def _or_else(newer: Command[list[Outcome]], older: Command[list[Outcome]]) -> Steps[list[Outcome]]:

@@ -9,7 +9,7 @@ from raftnet.client.values.checks import (U64_MAX, bounded_count, bounded_millis
                                           reason_text, short_text)
 from raftnet.client.values.messages import (Enqueued, KeyItem, Message, Purged, QueueSize,
                                             read_id_outcomes, read_ids, read_messages)
-from raftnet.client.values.options import tag_text, time_until
+from raftnet.client.values.options import tag_text
 from raftnet.client.values.payloads import json_data, json_list
 from raftnet.client.values.receipts import Receipts, parse_receipt, parse_receipts, read_leased
 from raftnet.client.values.results import as_json, check_size
@@ -140,7 +140,7 @@ def _enqueue(queue, messages=None, priority=0, delay=0, ttl=0, dedup=None, json=
         return (commands.encode_enqueue(queue_name(queue), data),
                 lambda _, result: list(read_ids(result, len(data))))
     arguments = (queue_name(queue), data, check_priority(priority),
-                 bounded_milliseconds(time_until(delay), "delay", "delay_ms_max"),
+                 bounded_milliseconds(delay, "delay", "delay_ms_max"),
                  bounded_milliseconds(ttl, "ttl", "ttl_ms_max"), check_dedup_ids(dedup, len(data)))
     if not is_send:
         return queuecommands.encode_enqueue_with(*arguments), _read_enqueued
@@ -210,7 +210,6 @@ def encode_ack_with(receipts: Receipts, result: object) -> bytes:
 
 
 def _nack(receipts, delay=0, reason="") -> tuple[bytes, Reader]:
-    delay = time_until(delay)
     delay_ms = None if delay == "backoff" else bounded_milliseconds(delay, "delay", "delay_ms_max")
     return queuecommands.encode_nack(_receipts(receipts), delay_ms,
                                      reason_text(reason)), _read_outcomes

@@ -6,9 +6,9 @@ are given in any form of times.py, and travel as milliseconds.
 
 from collections.abc import Iterable
 
-from raftnet.client.values.options import Tag, tag_text
+from raftnet.client.values.options import Delay, Tag, tag_text
 from raftnet.client.values.statuses import LIMIT_MEANING
-from raftnet.client.values.times import FORMS, Time, to_seconds
+from raftnet.client.values.times import FORMS, to_seconds
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import ErrorCode, MalformedError, RefusedError
 from raftnet.input.quoting import shown
@@ -56,9 +56,8 @@ def message_data(message: str | bytes, noun: str = "message") -> bytes:
     if isinstance(message, str):
         message = to_bytes(message)
     elif not isinstance(message, (bytes, bytearray, memoryview)):
-        way = "json=" if noun == "message" else "kv_put with json=, or json.dumps(),"
         raise MalformedError(f"a {noun} must be str or bytes, not {type(message).__name__}; use "
-                             f"{way} for lists, dicts and numbers")
+                             "json.dumps() or json= for lists, dicts and numbers")
     if len(message) > _LIMITS.message_bytes_max:
         raise RefusedError(ErrorCode.TOO_LARGE, f"the {noun} is too large: {len(message)} bytes "
                            f"(maximum: {_LIMITS.message_bytes_max})",
@@ -119,7 +118,7 @@ def reason_text(text: str | bytes, bytes_max: int = REASON_BYTES_MAX) -> bytes:
     return data[:end] + _CUT
 
 
-def milliseconds(time: Time, what: str) -> int:
+def milliseconds(time: Delay, what: str) -> int:
     """A time as whole milliseconds, at least 1 where there is anything; raises MalformedError."""
     if not time and type(time) in _ZERO_TYPES:        # by far the most
         return 0
@@ -129,7 +128,7 @@ def milliseconds(time: Time, what: str) -> int:
     return max(round(seconds * 1000), 1) if seconds else 0
 
 
-def bounded_milliseconds(time: Time, what: str, limit: str) -> int:
+def bounded_milliseconds(time: Delay, what: str, limit: str) -> int:
     """`milliseconds`, within the limit of that name in LIMIT_MEANING; raises MalformedError."""
     found = milliseconds(time, what)
     # every delay and time to live may be 0, a lease not

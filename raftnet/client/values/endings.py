@@ -11,7 +11,7 @@ from raftnet.client.values.checks import (
     milliseconds,
     reason_text,
 )
-from raftnet.client.values.options import Delay, time_until
+from raftnet.client.values.options import Delay
 from raftnet.errors import ErrorCode, MalformedError, RaftnetError, RefusedError
 
 FULL_DELAY_S = 2.0          # before a job is retried that failed because the nodes' memory is full
@@ -46,7 +46,6 @@ class Retry(Exception):
         super().__init__(reason or "retry requested")
         self.reason = reason
         if delay_s is not None:
-            delay_s = time_until(delay_s)
             self.delay_s = bounded_milliseconds(delay_s, "delay_s", "delay_ms_max") / 1000
 
 
@@ -64,8 +63,8 @@ ACK = Ending("ack")
 
 def checked_ending(verb: Verb, delay_s: Delay | None, reason: str) -> Ending:
     """Return the Ending for a call's arguments, with plain values. Raises MalformedError."""
-    seconds = None if delay_s is None else milliseconds(time_until(delay_s), "delay_s") / 1000
-    return Ending(verb, seconds, reason_text(reason).decode("utf-8", "surrogateescape"))
+    return Ending(verb, None if delay_s is None else milliseconds(delay_s, "delay_s") / 1000,
+                  reason_text(reason).decode("utf-8", "surrogateescape"))
 
 
 def ending_after(error: BaseException | None, with_place: bool = False) -> Ending:

@@ -4,7 +4,7 @@ In a signature, `json: object = ...` means "not given", because None is valid JS
 """
 
 import json
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from typing import Any
 
 from raftnet.errors import MalformedError
@@ -26,14 +26,14 @@ def json_list(given: object, values: object) -> list[bytes]:
     return list(messages_or_json(given, values if isinstance(values, (list, tuple)) else None))
 
 
-def messages_or_json(given: Any, values: object) -> Any:
+def messages_or_json(given: Any, values: Any) -> Any:
     """Return the `given` messages, or else an iterator that encodes the `values` as JSON."""
     if values is ...:
         if given is None:
             raise MalformedError("pass either a list of messages or json=")
         return given
-    if given is not None or not isinstance(values, Iterable) or isinstance(
-            values, (str, bytes, bytearray, Mapping)):
+    is_many = isinstance(values, Iterable) and not isinstance(values, (str, bytes, dict))
+    if given is not None or not is_many:
         raise MalformedError("json= must be a list with one value per message, and cannot be "
                              "combined with messages")
     return (json_data(None, value) for value in values)

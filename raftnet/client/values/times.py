@@ -1,6 +1,7 @@
 """The three forms of a time argument: a number of seconds, a text such as "5m", or a timedelta."""
 
-from datetime import timedelta
+from datetime import datetime, timedelta
+from time import time as wall_clock
 
 from raftnet.errors import MalformedError
 from raftnet.input.quantities import read_time
@@ -10,9 +11,9 @@ Time = float | str | timedelta
 FORMS = 'a non-negative number of seconds, a string such as "5m", or a timedelta'
 
 
-def to_seconds(time: Time, what: str) -> float:
+def to_seconds(time: Time | datetime, what: str) -> float:
     """Return the time in seconds; the caller checks the range. `what` names the argument in the
-    MalformedError for anything that is not a time."""
+    MalformedError for anything that is not a time. A delay may be the datetime at its end."""
     if isinstance(time, (float, int)):
         return time
     if isinstance(time, timedelta):
@@ -22,6 +23,11 @@ def to_seconds(time: Time, what: str) -> float:
             return read_time(time)
         except MalformedError as error:
             raise MalformedError(f"{what}: {error}") from error
+    if isinstance(time, datetime) and what in ("delay", "delay_s"):
+        if time.utcoffset() is None:
+            raise MalformedError(f"{what}: {time} has no time zone: add one with tzinfo=, or call "
+                                 ".astimezone() if it is local time")
+        return max(time.timestamp() - wall_clock(), 0.0)
     if hasattr(time, "__float__"):
         return float(time)
     raise MalformedError(f"{what} must be {FORMS}, not {shown(time)}")
