@@ -67,7 +67,7 @@ class Consumer:
                     request = next(steps)
                     continue
                 try:
-                    found = (acks.confirm(request.lease) if type(request) is Confirm
+                    found = (acks.confirm(*request) if type(request) is Confirm
                              else self._client._send(request, self._stop))
                 except RaftnetError as error:
                     request = steps.throw(error)

@@ -206,7 +206,7 @@ class UnknownOutcomeTest(OutageCase):
                 self.put(1, "there")
                 with self.away():
                     sent = asyncio.create_task(connection.perform(
-                        lambda _: Combined([leases.ack(found).command])))
+                        Combined([leases.ack(found).command])))
                     await asyncio.sleep(0)
                     connection._routes.learn(self.operator._perform(
                         self.operator._router().view(self.operator._nodes)))

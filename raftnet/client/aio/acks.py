@@ -15,7 +15,7 @@ from raftnet.client.aio.slots import CallSlot
 from raftnet.client.calls import returns
 from raftnet.client.calls.acks import AckPipeline, fail_next_call, is_moved
 from raftnet.client.calls.heldleases import HeldLeases
-from raftnet.client.calls.steps import Command, result_of
+from raftnet.client.calls.steps import Command, Resumes, result_of
 from raftnet.client.core.clocks import clock, session_clock
 from raftnet.errors import NoAnswerError, RaftnetError
 from raftnet.wire.requests import Reply
@@ -32,6 +32,7 @@ class AsyncAcks(AckPipeline):
         self._links = client._for_this_loop
         self._link = self._links.home       # of the shard that has the slot
         self._taken: tuple[CallSlot, _Reading] | None = None
+        self._resumes: Resumes | None = None        # of the latest `confirm`
 
     def is_usable(self) -> bool:
         """Return whether the caller may use the pipeline; never after the client was closed."""
@@ -44,8 +45,10 @@ class AsyncAcks(AckPipeline):
             self._send()
         return self._taken is None or self._link.has_written(self._taken[0]) and not self._moved
 
-    async def confirm(self, lease: Command[Any] | None = None) -> Any:
+    async def confirm(self, lease: Command[Any] | None = None,
+                      resumes: Resumes | None = None) -> Any:
         """Wait for all acknowledgements, and return the result of `lease`."""
+        self._resumes = resumes
         if not self and lease is None:
             return None
         replies: list[Reply] = []
@@ -57,6 +60,7 @@ class AsyncAcks(AckPipeline):
             if error := reading.result():
                 raise error
         except BaseException:
+            self._resumes = None        # the task's next call must not wait without a limit
             if lease is not None and not self._link.loop.is_closed():
                 self._client._precede_next_call(
                     self._links.start(self._give_back(reading, lease, replies)))
@@ -116,7 +120,10 @@ class AsyncAcks(AckPipeline):
             while True:
                 while session.unanswered:
                     assert slot.future is not None
-                    await slot.future
+                    try:
+                        await slot.future
+                    except NoAnswerError as error:
+                        self._link.resume(slot, error, self._client._timeout_s, self._resumes)
                 self._read(session)
                 if not self._moved:
                     break

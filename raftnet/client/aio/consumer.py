@@ -130,7 +130,7 @@ class _MessageIterator:
                 self._check()
                 try:
                     has_waited = type(request) is Confirm
-                    found = await (self._acks.confirm(request.lease) if type(request) is Confirm
+                    found = await (self._acks.confirm(*request) if type(request) is Confirm
                                    else self._consumer._perform(cast(Command, request)))
                 except RaftnetError as error:
                     self._check()

@@ -115,6 +115,16 @@ class AsyncLink(LoopOwner, SlotPool):
             self._schedule_check(now)
         return future
 
+    def resume(self, slot: CallSlot, error: NoAnswerError, limit_s: float,
+               resumes: Callable[[NoAnswerError, Nodes], bool] | None
+               ) -> "asyncio.Future[CallSlot]":
+        """Start the slot's failed commands again if `resumes` says so, or else raise the error."""
+        if resumes is None or not resumes(error, self.nodes):
+            raise error
+        slot.session.restart_window()
+        slot.trouble = None
+        return self.begin(slot, slot.session, limit_s, slot.waits)
+
     def send(self, slot: CallSlot) -> None:
         """Send the pending output of the slot's exchange, if the link is ready."""
         if not self._is_ready:

@@ -182,7 +182,7 @@ class AsyncRunner(ClientBase):
     async def _send(self, request: Command) -> Any:
         """Run a command in the session of a slot and return its result."""
         links, caller, client_state = self._for_this_loop, self._caller, self._client_state
-        command, _, wait_s, marked, nodes = request
+        command, _, wait_s, marked, nodes, resumes = request
         if nodes is not None:
             link = links.at(nodes)
         else:
@@ -215,7 +215,12 @@ class AsyncRunner(ClientBase):
             future = link.begin(slot, session, limit_s, wait_s > 0)
         slot.request = request
         try:
-            slot = await future             # may be the slot of a cancelled call
+            while True:
+                try:
+                    slot = await future     # may be the slot of a cancelled call
+                    break
+                except NoAnswerError as error:
+                    future = link.resume(slot, error, max(wait_s, 0.0) + self._timeout_s, resumes)
             found = result_of(request, slot.reply())
         except MalformedError as error:
             # the session is not used again: the next request would acknowledge that reply

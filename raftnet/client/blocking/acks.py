@@ -17,7 +17,7 @@ from raftnet.client.blocking.stopping import END_S
 from raftnet.client.calls import returns
 from raftnet.client.calls.acks import AckPipeline, fail_next_call, is_moved
 from raftnet.client.calls.heldleases import HeldLeases
-from raftnet.client.calls.steps import Command, result_of
+from raftnet.client.calls.steps import Command, Resumes, result_of
 from raftnet.client.core import forks
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.networkerrors import NO_ANSWER
@@ -70,11 +70,11 @@ class BlockingAcks(AckPipeline):
             self._lock.release()
         return self._is_written
 
-    def confirm(self, lease: Command[Any] | None = None) -> Any:
+    def confirm(self, lease: Command[Any] | None = None, resumes: Resumes | None = None) -> Any:
         """Wait for all acknowledgements, and return the result of `lease`."""
         replies: list[Reply] = []
         try:
-            self._wait(self._client._timeout_s, lease, replies)
+            self._wait(self._client._timeout_s, lease, replies, resumes=resumes)
             if lease is not None and is_moved(replies[0]):
                 return self._client._send(lease)
             return None if lease is None else result_of(lease, replies[0])
@@ -105,7 +105,8 @@ class BlockingAcks(AckPipeline):
             fail_next_call(error)
 
     def _wait(self, limit_s: float, lease: Command[Any] | None = None,
-              replies: list[Reply] | None = None, gives_up: bool = False) -> None:
+              replies: list[Reply] | None = None, gives_up: bool = False,
+              resumes: Resumes | None = None) -> None:
         deadline = clock() + limit_s
         if not self._lock.acquire(timeout=min(limit_s, threading.TIMEOUT_MAX)):
             raise NoAnswerError("the request timed out", False, problem=NO_ANSWER)
@@ -113,7 +114,7 @@ class BlockingAcks(AckPipeline):
         try:
             self._is_busy = True
             if not was_busy and (self or self._taken or lease):
-                self._exchange(deadline, lease, replies)
+                self._exchange(deadline, lease, replies, resumes)
         except RaftnetError as error:
             if not gives_up:
                 raise
@@ -123,12 +124,15 @@ class BlockingAcks(AckPipeline):
             self._lock.release()
 
     def _exchange(self, deadline: float, lease: Command[Any] | None,
-                  replies: list[Reply] | None) -> None:
+                  replies: list[Reply] | None, resumes: Resumes | None) -> None:
         channel = self._channel()
         try:
             self._submit(channel.session, lease, replies)
-            if channel.session.unanswered:
-                self._client._run(channel, channel.session, deadline)
+            try:
+                if channel.session.unanswered:
+                    self._client._run(channel, channel.session, deadline)
+            except NoAnswerError as error:
+                self._client._continue(channel, error, resumes)
             self._read(channel.session)
             if self._moved:
                 self._client._route(self._ack_moved(), None)

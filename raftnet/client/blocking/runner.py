@@ -25,6 +25,7 @@ from raftnet.client.calls.steps import (
     Command,
     Items,
     Question,
+    Resumes,
     result_of,
     shortened,
 )
@@ -132,7 +133,7 @@ class Runner(ClientBase):
     def _send(self, request: Command, stop: Stop | None = None) -> Any:
         """Send a command in the session of a channel, and return its result."""
         caller, client_state, pool = self._caller, self._client_state, self._pool
-        command, _, wait_s, marked, nodes = request
+        command, _, wait_s, marked, nodes, resumes = request
         if nodes is not None:
             pool = self._pool_of(nodes)
         else:
@@ -159,14 +160,17 @@ class Runner(ClientBase):
         try:
             deadline = clock() + wait_s + self._timeout_s
             reply = None
-            if wait_s > 0:
-                session.submit(command)
-                self._wait(channel, session, deadline, stop)
-            elif resumed is None:
-                reply = self._send_single(channel, command, deadline)
-            else:
-                session.submit(command)
-                self._run(channel, session, deadline)
+            try:
+                if wait_s > 0:
+                    session.submit(command)
+                    self._wait(channel, session, deadline, stop)
+                elif resumed is None:
+                    reply = self._send_single(channel, command, deadline)
+                else:
+                    session.submit(command)
+                    self._run(channel, session, deadline)
+            except NoAnswerError as error:
+                self._continue(channel, error, resumes, wait_s, stop)
             found = result_of(request, reply or session.take_answers()[0])
         except RefusedError as error:
             if session.unanswered:
@@ -188,6 +192,20 @@ class Runner(ClientBase):
             raise
         pool.give_back(channel)
         return found
+
+    def _continue(self, channel: Channel, error: NoAnswerError, resumes: Resumes | None,
+                  wait_s: float = 0.0, stop: Stop | None = None) -> None:
+        """Run the channel's session after an error, until it is answered or `resumes` says no."""
+        while resumes is not None and resumes(error, channel.link.nodes):
+            channel.session.restart_window()
+            deadline = clock() + self._timeout_s
+            try:
+                if wait_s > 0:
+                    return self._wait(channel, channel.session, deadline + wait_s, stop)
+                return self._run(channel, channel.session, deadline)
+            except NoAnswerError as later:
+                error = later
+        raise error
 
     def _route(self, request: Command, stop: Stop | None, refusal: RefusedError | None = None,
                was_resumed: bool = False) -> Any:

@@ -18,7 +18,7 @@ from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from raftnet.client.calls.heldleases import HeldLeases
-from raftnet.client.calls.steps import Command
+from raftnet.client.calls.steps import Command, Resumes
 from raftnet.client.core import forks
 from raftnet.client.core.networkerrors import NO_ANSWER
 from raftnet.client.core.nodes import Nodes
@@ -42,6 +42,7 @@ class Confirm(NamedTuple):
     after them and must not wait for messages."""
 
     lease: Command[Any] | None = None
+    resumes: Resumes | None = None      # as for a Command
 
 
 class AckPipeline(abc.ABC):
@@ -103,7 +104,7 @@ class AckPipeline(abc.ABC):
         """Send the new acknowledgements. Return whether all of them are written to the socket."""
 
     @abc.abstractmethod
-    def confirm(self, lease: Command[Any] | None = None) -> Any:
+    def confirm(self, lease: Command[Any] | None = None, resumes: Resumes | None = None) -> Any:
         """Perform a Confirm."""
 
     @abc.abstractmethod

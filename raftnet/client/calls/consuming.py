@@ -9,8 +9,8 @@ The loop does not wait for the acknowledgement of a quick job (acks.py), whether
 the end of its `with` block sends it. It does wait if the lease is old enough to be in doubt, so
 that a consumer that has lost the cluster starts no jobs that other consumers may have by now.
 
-A timeout ends the loop only before the first answer. After that the loop retries, so that a
-consumer survives an outage.
+The loop outlasts transient errors (retrying.py). A timeout ends it only if no node has accepted or
+answered any of its requests.
 """
 
 import functools
@@ -20,10 +20,11 @@ from typing import Any
 from raftnet.client.calls import dequeues, leases
 from raftnet.client.calls.acks import AckPipeline, Confirm
 from raftnet.client.calls.heldleases import HeldLeases
+from raftnet.client.calls.retrying import RetryRule, is_transient
 from raftnet.client.calls.state import CallerState
 from raftnet.client.calls.steps import Command, Items, Operation, Request, Result, Steps
-from raftnet.client.core.authentication import is_shut_out
 from raftnet.client.core.clocks import clock
+from raftnet.client.core.nodes import Nodes
 from raftnet.client.values.checks import (
     bounded_count,
     bounded_milliseconds,
@@ -32,13 +33,13 @@ from raftnet.client.values.checks import (
 )
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.values.times import Time
-from raftnet.errors import ErrorCode, MalformedError, NoAnswerError, RefusedError
+from raftnet.errors import MalformedError, NoAnswerError, RefusedError
+from raftnet.wire.queuecommands import encode_describe
 from raftnet.wire.queueresults import Outcome
 
 EXTENDS = 3                 # how often a lease is extended within its time
 FULL_WAIT_S = 0.1           # how often a loop that holds `prefetch` messages checks for a stop
 QUICK_S = 0.1               # after a longer job, waiting for its acknowledgement costs little
-_TRANSIENT = (ErrorCode.DISK_FULL, ErrorCode.SESSION_LIMIT)     # end by themselves or by repair
 
 LoopSteps = Generator[Request | Confirm | Items, Any, Result]
 
@@ -69,6 +70,7 @@ class ConsumeLoop:
         self._say = say
         self._auto_ack = auto_ack
         self._ending = ending
+        self._retries = RetryRule(caller.client_state.routes, say)
         self._began = False                         # a node has answered
         self._told_stuck = False
         self._acks: AckPipeline
@@ -197,27 +199,35 @@ class ConsumeLoop:
                 return found or []
 
     def _after_acks(self, lease: Command) -> Command | Confirm:
+        lease = lease._replace(resumes=self._resumes)
         follows = self._acks and self._acks.is_usable() and not lease.wait_s
-        return Confirm(lease) if follows else lease
+        return Confirm(lease, self._resumes) if follows else lease
+
+    def _resumes(self, error: NoAnswerError, shard: Nodes) -> bool:
+        return not self._stopped() and self._retries.resumes(encode_describe(self._queue), error,
+                                                             shard)
 
     def _retrying(self, operation: Callable[[], Any]) -> LoopSteps[Any]:
         """Retry an operation and return its result, or None if the loop is stopped first."""
+        pause_s = 0.0
         while True:
             asked = operation()
             try:
-                found = (yield from asked) if isinstance(asked, Generator) else (yield asked)
-            except NoAnswerError as error:
+                found = ((yield from asked) if isinstance(asked, Generator)
+                         else (yield asked._replace(resumes=self._resumes)))
+            except (NoAnswerError, RefusedError) as error:
+                if not is_transient(error):
+                    raise
                 if self._stopped():
                     return None
-                if not self._began:
+                if not self._began and isinstance(error, NoAnswerError):
                     raise
-                if not is_shut_out(error.__cause__):     # the next attempt raises that
-                    problem = f"cluster unavailable ({error.problem})" if error.problem else error
-                    self._say(f"{problem}; retrying")
-            except RefusedError as error:
-                if error.code not in _TRANSIENT or not self._began:
-                    raise
-                self._say(f"{error}; retrying")
+                pause_s = self._retries.pause_after(error, pause_s)
             else:
                 self._began = True
                 return found
+            self._began, until = True, clock() + pause_s
+            while clock() < until:
+                yield Items([None])
+                if self._stopped():
+                    return None

@@ -207,7 +207,7 @@ class Router:
                 if error.code != ErrorCode.MOVED:
                     raise
                 refusal, was_resumed = error, True
-        if was_resumed and not state.resumes_only_own:
+        if was_resumed:
             raise RefusedError(ErrorCode.MOVED, _NOT_RESUMED, status=Status.MOVED)
         return (yield from self.send(request, nodes, refusal))
 
@@ -397,7 +397,8 @@ def _only(request: Command[Any], receipts: list[tuple[int, int]],
     command = request.command[OPERATION_AT:]
     return Command(encode_counted(command[:receipts_at(command)] + queuecommands.encode_receipts(
         [receipts[place] for place in places])),
-        lambda _, payload: queueresults.decode_outcomes_result(payload), request.wait_s)
+        lambda _, payload: queueresults.decode_outcomes_result(payload), request.wait_s,
+        resumes=request.resumes)
 
 
 def _partly_settled(error: BaseException) -> NoAnswerError:

@@ -34,7 +34,6 @@ class ClientState:
         self.client: Callable[[], object | None] = lambda: None
         # From loops with auto_ack=False, by id and delivery, so that a receipt can settle them.
         self.handed_over = weakref.WeakValueDictionary[tuple[int, int], LeasedMessage]()
-        self.resumes_only_own = False       # no other process will ask about a resumed request
         self._newest_from = 0.0     # older forms are used until this time of `clock`
 
     # --- the forms of commands
@@ -43,7 +42,7 @@ class ClientState:
     def takes_newest(self) -> bool:
         """Whether to send the newest form of a command. Not for a request that others may resume
         too, because a refusal would use up its sequence."""
-        return (not self.resumed or self.resumes_only_own) and clock() >= self._newest_from
+        return not self.resumed and clock() >= self._newest_from
 
     def newest_refused(self) -> None:
         """Note that some node does not know the newest form of a command."""

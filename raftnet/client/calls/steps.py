@@ -11,7 +11,7 @@ from raftnet.client.calls.state import CallerState
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.values.statuses import check_status, is_too_old
-from raftnet.errors import MalformedError, RaftnetError, RefusedError
+from raftnet.errors import MalformedError, NoAnswerError, RaftnetError, RefusedError
 from raftnet.wire import commands, queuecommands, requests
 from raftnet.wire.commands import Status
 from raftnet.wire.frames import Kind
@@ -25,6 +25,8 @@ READ_AT = 1 + OPERATION_AT          # the same in the body of a READ
 PAUSE = 0                   # the kind of a Question that sends nothing
 
 Result = TypeVar("Result")
+# Decides whether a request to this shard continues after an error, with a new time limit.
+Resumes = Callable[[NoAnswerError, Nodes], bool]
 
 
 class Command(NamedTuple, Generic[Result]):
@@ -35,6 +37,7 @@ class Command(NamedTuple, Generic[Result]):
     wait_s: float = 0.0             # how long it may wait at the node, added to the time limit
     marked: bytes | None = None     # the part that is the same on resumption; None: all of it
     nodes: Nodes | None = None      # of the shard to send it to; None: routing.py decides
+    resumes: Resumes | None = None  # only for commands that are harmless if executed twice
 
 
 class Question(NamedTuple, Generic[Result]):
@@ -132,7 +135,7 @@ def result_of(command: Command[Result], reply: Reply) -> Result:
 
 async def follow(operation: Any, perform: Callable[[Any], Awaitable[Any]]) -> Any:
     """Await `perform` for each request of an operation, and return the operation's result."""
-    if type(operation) is Command:
+    if type(operation) in (Command, Question):
         return await perform(operation)
     try:
         request = next(operation)

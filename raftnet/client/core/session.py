@@ -265,6 +265,14 @@ class ClientSession:
         self._sendings.clear()
         self._resend = True
 
+    def restart_window(self) -> None:
+        """Send the unanswered frames again, however old they are. If the session has expired by
+        then, its first frame may be executed a second time."""
+        self.connection_lost()
+        self.overdue = False
+        for frame in self._frames:
+            frame.first_sent = None
+
     def reconnect(self, request_ids: Iterator[int]) -> None:
         """Continue on another connection, whose frames have these numbers."""
         self._request_ids = request_ids

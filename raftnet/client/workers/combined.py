@@ -6,17 +6,16 @@ the lease that follows it. The request goes to one shard, that of the first comm
 map. A command whose names are not all on that shard gets the status MOVED.
 """
 
-import time
 from typing import NamedTuple
 
 from raftnet.client.aio.runner import AsyncRunner
-from raftnet.client.calls.steps import OPERATION_AT
+from raftnet.client.calls.steps import OPERATION_AT, Resumes
 from raftnet.client.core.clocks import session_clock
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.session import FRAME_COMMAND_BYTES_MAX, FRAME_COMMANDS_MAX
-from raftnet.errors import MalformedError
+from raftnet.errors import MalformedError, NoAnswerError
 from raftnet.wire.commands import Status
-from raftnet.wire.slots import shard_of_session, slot_of, subjects_of
+from raftnet.wire.slots import slot_of, subjects_of
 
 Result = tuple[int, bytes]      # a command's status and payload
 _MOVED: Result = Status.MOVED, b""
@@ -33,12 +32,12 @@ class Combined(NamedTuple):
         return (len(self.commands) <= FRAME_COMMANDS_MAX
                 and sum(map(len, self.commands)) <= FRAME_COMMAND_BYTES_MAX)
 
-    async def send(self, runner: AsyncRunner) -> list[Result]:
+    async def send(self, runner: AsyncRunner, resumes: Resumes) -> list[Result]:
         """Return the result of each command. Errors and resumption are as for a single command,
         but if this call is cancelled, the leases that it has taken are left to expire."""
         routes = runner._routes
         if not routes.is_needed:
-            return await self._send(runner, routes.home, self.commands)
+            return await self._send(runner, routes.home, self.commands, resumes)
         owners = [{routes.owner_of(slot_of(subject))
                    for subject in subjects_of(command[OPERATION_AT:])}
                   for command in self.commands]
@@ -46,23 +45,25 @@ class Combined(NamedTuple):
         if len(owners[0]) == 1:
             places = [place for place, some in enumerate(owners) if some == owners[0]]
             found = await self._send(runner, next(iter(owners[0])),
-                                     [self.commands[place] for place in places])
+                                     [self.commands[place] for place in places], resumes)
             for place, result in zip(places, found, strict=True):
                 results[place] = result
         return results
 
-    async def _send(self, runner: AsyncRunner, nodes: Nodes, commands: list[bytes]) -> list[Result]:
-        if runner._client_state.resumed:        # only the shard that has the session knows it
-            nodes = runner._routes.nodes_of(
-                shard_of_session(runner._client_state.resumed[-1].session_id))
-        link, marked, sent = runner._for_this_loop.at(nodes), b"".join(commands), time.time()
+    async def _send(self, runner: AsyncRunner, nodes: Nodes, commands: list[bytes],
+                    resumes: Resumes) -> list[Result]:
+        link = runner._for_this_loop.at(nodes)
         slot = link.take()
-        if runner._client_state.resumed and (resumed := runner._resume(link, slot, marked)):
-            sent = resumed.sent
         session = slot.session
-        runner._caller.newest = session.session, session.submit_many(commands), marked, sent
+        session.submit_many(commands)
         try:
-            await link.begin(slot, session, runner._timeout_s)
+            future = link.begin(slot, session, runner._timeout_s)
+            while True:
+                try:
+                    await future
+                    break
+                except NoAnswerError as error:
+                    future = link.resume(slot, error, runner._timeout_s, resumes)
             results = slot.reply().results
             if results is None:
                 raise MalformedError("unexpected reply: a message id, but nothing was enqueued")

@@ -134,8 +134,7 @@ class Settling:
         combined = Combined([command.command, *replacement.commands])
         if not combined.fits:
             combined, replacement.queues = Combined([command.command]), []
-        (status, payload), *leased = await self._cluster.perform(lambda _: combined,
-                                                                 waits_for_memory)
+        (status, payload), *leased = await self._cluster.perform(combined, waits_for_memory)
         self._intake.note_results(replacement, leased)
         check_status(status, payload, command.command[OPERATION_AT])
         return command.read(status, payload)

@@ -12,10 +12,11 @@ from collections.abc import Coroutine
 from typing import Any, NamedTuple
 
 from raftnet.client.blocking.stopping import END_S
+from raftnet.client.calls.retrying import PAUSE_S_MAX, PAUSE_S_MIN
 from raftnet.client.values.checks import queue_name
 from raftnet.client.values.endings import Ending
 from raftnet.client.workers.channel import Program, Startup
-from raftnet.client.workers.cluster import PAUSE_S_MAX, PAUSE_S_MIN, Cluster
+from raftnet.client.workers.cluster import Cluster
 from raftnet.client.workers.gathering import Gathering
 from raftnet.client.workers.intake import Intake
 from raftnet.client.workers.log import PoolLog

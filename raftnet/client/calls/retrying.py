@@ -1,0 +1,66 @@
+"""RetryRule: which errors a consumer outlasts. Worker pools and consume() loops share it.
+
+A request that timed out with an unknown outcome is resumed in its own session. A new lease would
+leave the messages of the old one leased to nobody, and they would lose an attempt. After any other
+transient error nothing was executed, or the outcome is lost, so the caller sends a new request.
+"""
+
+from collections.abc import Callable
+
+from raftnet.client.calls.steps import OPERATION_AT
+from raftnet.client.core.authentication import is_shut_out
+from raftnet.client.core.clocks import clock
+from raftnet.client.core.nodes import Nodes
+from raftnet.client.core.routes import Routes
+from raftnet.errors import ErrorCode, NoAnswerError, RefusedError
+from raftnet.wire.slots import slot_of, subjects_of
+
+PAUSE_S_MIN = 0.5           # back-off after a refusal; it doubles
+PAUSE_S_MAX = 30.0
+_REPEAT_S = 10.0            # requests that fail together are reported once
+_TRANSIENT_CODES = {ErrorCode.DISK_FULL, ErrorCode.FULL, ErrorCode.SESSION_LIMIT,
+                    ErrorCode.SESSION_EXPIRED, ErrorCode.BUSY, ErrorCode.NOT_READY,
+                    ErrorCode.NOT_LEADER, ErrorCode.LEADERSHIP_LOST, ErrorCode.OUT_OF_ORDER}
+_TRANSIENT_LIMITS = {"leases_max", "waiters_max"}
+
+
+def is_transient(error: NoAnswerError | RefusedError) -> bool:
+    """Return whether the error ends by itself or by a repair, without a change to the consumer."""
+    return (isinstance(error, NoAnswerError) or error.code in _TRANSIENT_CODES
+            or error.limit in _TRANSIENT_LIMITS)
+
+
+class RetryRule:
+    """The retries of one pool or loop. `say` gets a line about each problem."""
+
+    def __init__(self, routes: Routes, say: Callable[[str], None]) -> None:
+        self._routes = routes
+        self._say = say
+        self._reported = ("", 0.0)      # the last problem, and when
+
+    def resumes(self, command: bytes, error: NoAnswerError, shard: Nodes) -> bool:
+        """Return whether to keep asking this shard for the outcome of a command. Not if its queue
+        now has another shard, because the old one may never answer again."""
+        if error.known or not error.problem or any(
+                self._routes.owner_of(slot_of(subject)) is not shard
+                for subject in subjects_of(command[OPERATION_AT:])):
+            return False
+        self.pause_after(error, 0.0)
+        return True
+
+    def pause_after(self, error: NoAnswerError | RefusedError, last_pause_s: float) -> float:
+        """Report a transient error, and return how long to wait before the next request."""
+        if isinstance(error, RefusedError):
+            self.report(f"{error}; retrying")
+            return min(max(2 * last_pause_s, PAUSE_S_MIN), PAUSE_S_MAX)
+        if not is_shut_out(error.__cause__):        # else the next request raises that
+            problem = f"cluster unavailable ({error.problem})" if error.problem else error
+            self.report(f"{problem}; retrying")
+        return 0.0
+
+    def report(self, text: str) -> None:
+        """Say a line, unless it has just been said."""
+        last, when = self._reported
+        if text != last or clock() > when + _REPEAT_S:
+            self._reported = text, clock()
+            self._say(text)
