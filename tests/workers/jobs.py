@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import dataclasses
 import functools
+import logging
 import multiprocessing
 import os
 import signal
@@ -50,6 +51,10 @@ def set_up():
     setups.append("tests.workers.needs_setup" in sys.modules)
 
 
+def set_up_by_variable():
+    globals()[os.environ["JOB"]](None)
+
+
 def create_loop():
     asyncio.set_event_loop(shared.setdefault("loop", asyncio.new_event_loop()))
 
@@ -83,6 +88,36 @@ def reject(message):
 
 def retry(message):
     raise Retry(delay_s=60)
+
+
+def leave(message, status="0"):
+    sys.exit(eval(status))
+
+
+def leave_on_signal(message):
+    signal.signal(signal.SIGUSR1, lambda *_: None)
+    os.kill(os.getpid(), signal.SIGUSR1)
+    leave(message)
+
+
+def leave_after_child(message):
+    """Only a forked child gets a signal."""
+    if not (child := os.fork()):
+        with contextlib.suppress(SystemExit):
+            leave_on_signal(message)
+        os._exit(0)
+    os.waitpid(child, 0)
+    leave(message)
+
+
+def leave_later(message):
+    wait(message)
+    leave(message)
+
+
+def log_lines(message, count, size):
+    for _ in range(int(count)):
+        logging.getLogger("flood").warning("x" * int(size))
 
 
 def in_block(message, name):
@@ -201,6 +236,14 @@ async def exit_in_task(message):
     async def leave():
         sys.exit(5)
     await asyncio.create_task(leave())
+
+
+async def leave_on_loop_signal(message):
+    heard = asyncio.Event()
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, heard.set)
+    os.kill(os.getpid(), signal.SIGTERM)
+    await heard.wait()
+    leave(message)
 
 
 async def await_forever(message):

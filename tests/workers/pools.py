@@ -1,13 +1,17 @@
 """PoolCase: worker pools in this process, on a fake cluster whose time stands still."""
 
 import logging
+import os
+import subprocess
+import sys
+import tempfile
 import threading
 from concurrent.futures import Future
 from pathlib import Path
 
 from raftnet.client import Client
 from raftnet.client.workers.pool import WorkerPool
-from tests.cli.commandlines import CommandLineCase
+from tests.cli.commandlines import ROOT, CommandLineCase
 from tests.client.clustertime import ClusterTime
 from tools.processes import wait_until
 
@@ -93,3 +97,19 @@ class PoolCase(CommandLineCase):
 
     def until_gone(self, pids):
         self.until(lambda: not any(map(is_running, pids)), "the processes have ended")
+
+
+class ProgramCase(PoolCase):
+    """Programs that run in `folder`, on the same cluster."""
+
+    def setUp(self):
+        super().setUp()
+        self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
+
+    def program(self, *words):
+        process = subprocess.Popen(
+            [sys.executable, *words], cwd=self.folder, text=True, stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE, env=os.environ | {"PYTHONPATH": str(ROOT),
+                                                      "RAFTNET_SERVERS": self.leader.address})
+        self.addCleanup(self.reap, process)
+        return process

@@ -49,6 +49,27 @@ class Endings(PoolCase):
         self.time.let_pass(1)
         self.until(lambda: self.queue.size().messages == 4, "the requested delays end")
 
+    def test_exit_status_0_means_done_unless_a_signal_may_have_caused_it(self):
+        failing = ["leave 1", "leave 'text'", "leave_on_signal"]
+        for function, more in (("run", []), ("run_async", ["leave_on_loop_signal"])):
+            with self.subTest(function):
+                job = self.queue.submit("leave")
+                self.burst(*failing, "leave None", "in_block leave", "leave_after_child", *more,
+                           function=function)
+                self.assertEqual((list(self.reasons()), job.result(0)), (failing + more, None))
+                self.client.queue("jobs.dead").purge()
+
+    def test_exit_status_0_is_retried_while_the_pool_stops(self):
+        self.queue.enqueue("leave_later")
+        pool = self.start_pool(grace_s=LIMIT_S)
+        self.next_seen()
+        pool.stop()
+        self.until(lambda: "stopping" in self.records[-1].getMessage(), "the pool stops")
+        self.client.queue("go").enqueue("")
+        pool.ended.result(LIMIT_S)
+        self.assertEqual(self.reasons(),
+                         {"leave_later": ["the job called sys.exit() while the pool was stopping"]})
+
     def test_a_job_that_fails_on_full_memory_keeps_its_attempt(self):
         self.queue.enqueue("full_once")
         self.start_pool()
@@ -187,6 +208,10 @@ class PrintedLog(PoolCase):
         pool = self.start("work", "tests.workers.jobs:run", "-q", "jobs", "--burst",
                           "--processes=1", stderr=subprocess.PIPE)
         self.assertEqual((pool.wait(LIMIT_S), self.client.queue("jobs.dead").size()[0]), (0, 5))
+
+    def test_a_comma_in_a_queue_name(self):
+        self.assertRegex(self.lines("-q", "mail,bills", "--quiet")[0],
+                         "WARNING: 'mail,bills' is the name of one queue: .* repeat -q")
 
     def test_abbreviations_keep_their_meaning(self):
         said = self.run_words("work", "no function", "--q", "a", "--l", "1", "--time", "1", "--se",

@@ -1,19 +1,21 @@
 """The processes of a pool: how they start and end, and what a job's own children inherit."""
 
+import functools
+import inspect
 import multiprocessing
 import os
 import signal
-import subprocess
 import sys
-import tempfile
 import unittest
-from pathlib import Path
+import zipapp
+from unittest import mock
 
-from raftnet.client import MalformedError
+from raftnet.client import MalformedError, RaftnetError
+from raftnet.client.workers import functions, supervisor
 from tests.cli.commandlines import ROOT
 from tests.thorough import only_thorough
 from tests.workers import jobs, needs_setup
-from tests.workers.pools import LIMIT_S, PoolCase, is_running
+from tests.workers.pools import LIMIT_S, PoolCase, ProgramCase, is_running
 
 linux = unittest.skipUnless(sys.platform == "linux", "no /proc")
 
@@ -49,19 +51,7 @@ class Lifetimes(PoolCase):
         self.until_gone(pids)
 
 
-class Startup(PoolCase):
-    def setUp(self):
-        super().setUp()
-        self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
-
-    def program(self, *words):
-        process = subprocess.Popen(
-            [sys.executable, *words], cwd=self.folder, text=True, stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE, env=os.environ | {"PYTHONPATH": str(ROOT),
-                                                      "RAFTNET_SERVERS": self.leader.address})
-        self.addCleanup(self.reap, process)
-        return process
-
+class Startup(ProgramCase):
     def test_setup_runs_once_before_the_import(self):
         """The import also starts a program, which `terminate` must be able to end."""
         self.burst("a", "b", function=needs_setup.job, setup=jobs.set_up)
@@ -76,6 +66,43 @@ class Startup(PoolCase):
     def test_concurrency_needs_an_async_function(self):
         with self.assertRaisesRegex(MalformedError, "needs an async function, but run is not one"):
             self.burst(concurrency=2)
+
+    def test_a_function_with_two_parameters_is_refused_before_it_uses_an_attempt(self):
+        with self.assertRaisesRegex(MalformedError, "^report is called with one argument.*'value'"):
+            self.burst("a", function="report")
+        self.assertEqual(self.reasons("jobs"), {"a": []})
+
+    def test_only_the_outermost_signature_counts(self):
+        class Proxy:
+            __wrapped__ = staticmethod(jobs.report)
+            __call__ = staticmethod(jobs.report)
+
+        supplied = functools.wraps(jobs.report)(lambda message: jobs.report(message, 1))
+        copied = functools.wraps(jobs.report)(lambda *arguments: jobs.report(*arguments, 1))
+        copied.__signature__ = inspect.signature(jobs.report)
+        for function in (supplied, copied, Proxy(), functools.partial(jobs.report, value=1),
+                         jobs.fail, print, dict):
+            functions.check_signature(function)
+        for function in (jobs.report, lambda: 0, lambda message, *, more: 0, lambda *, message: 0):
+            with self.assertRaises(MalformedError):
+                functions.check_signature(function)
+
+    def test_a_function_in_the_main_module_of_a_package(self):
+        (package := self.folder / "shop").mkdir()
+        (package / "parts.py").write_text("def job(message):\n    print('part', message.text)\n")
+        start = "Client().work(job, 'jobs', processes=1, burst=True)\n"
+        own = ("def job(message):\n    print(__package__, message.text)\n"
+               f"if __name__ == '__main__':\n    {start}")
+        for text, words, printed in (
+                (f"from . import parts\n{own}", ["-m", "shop"], "shop"),
+                (own, ["shop.pyz"], ""),
+                (f"from .parts import job\n{start}", ["-m", "shop"], "part")):     # needs no guard
+            with self.subTest(text):
+                (package / "__main__.py").write_text(f"from raftnet.client import Client\n{text}")
+                zipapp.create_archive(package)
+                self.queue.enqueue("ran")
+                self.assertEqual(self.program(*words).communicate(timeout=LIMIT_S),
+                                 (f"{printed} ran\n", ""))
 
     @only_thorough
     def test_a_setup_that_cannot_run(self):
@@ -124,6 +151,41 @@ class Startup(PoolCase):
         self.queue.enqueue("packed")
         self.assertEqual(self.program("program").communicate(timeout=LIMIT_S),
                          ("packed True\n", ""))
+
+
+class FailingStarts(PoolCase):
+    """The setup function runs the job that the variable JOB names, as the test sets it."""
+
+    def start_with(self, job, **options):
+        self.enterContext(mock.patch.dict(os.environ, JOB=job))
+        return self.start_pool(setup=jobs.set_up_by_variable, **options)
+
+    def said(self, text):
+        return [line for record in list(self.records) if text in (line := record.getMessage())]
+
+    def test_a_slow_start_is_reported_again_and_again_but_not_ended(self):
+        self.enterContext(mock.patch.multiple(supervisor, SLOW_START_S=0.01, _SLOW_AGAIN_S=0.01))
+        self.start_with("hang")
+        self.until(lambda: len(self.said("is still in its imports or setup")) > 3, "it is reported")
+        self.assertEqual(len({line.split()[2] for line in self.said("is still")}), 1)
+
+    def test_the_start_limit_replaces_a_process(self):
+        self.enterContext(mock.patch.object(supervisor, "_STARTS_MAX", 2))
+        with self.assertRaisesRegex(RaftnetError, r"not ready after 0.2 s \(the start limit\)"):
+            self.start_with("hang", start_limit_s="200ms").ended.result(LIMIT_S)
+        self.assertEqual(len(self.said("and was killed; retrying")), 1)
+
+    def test_the_pool_ends_only_when_no_process_can_start(self):
+        self.enterContext(mock.patch.multiple(supervisor, FAILING_S=0.05, PAUSE_S_MIN=0.1))
+        pool = self.start_with("nothing", processes=2)
+        self.until(lambda: self.said("started 2"), "both are ready")
+        os.environ["JOB"] = "fail"
+        self.queue.enqueue("die")
+        self.until(lambda: len(self.said("cannot restart")) >= 3, "one process keeps failing")
+        self.queue.enqueue("die")
+        with self.assertRaisesRegex(RaftnetError, "able to start for 0.05 s.*no route") as raised:
+            pool.ended.result(LIMIT_S)
+        self.assertNotIsInstance(raised.exception, MalformedError)      # that is exit status 2
 
 
 if __name__ == "__main__":

@@ -15,7 +15,8 @@ COMMANDS = Commands()
 @COMMANDS.add(
     "work", (Section.MESSAGES, 9, "run a worker pool"),
     "Run a pool of worker processes that call a Python function for each message in one or more "
-    "queues. The pool runs until Ctrl-C or SIGTERM, and logs one line per job on stderr.\n\nThe "
+    "queues. The pool runs until Ctrl-C or SIGTERM, and logs one line per job on stderr, with the "
+    "job's own log records.\n\nThe "
     "function receives the message, which has .text, .data, .json() and .queue. If the function "
     "returns, the message is acknowledged. If it raises an exception or its process dies, the "
     "message is retried after the queue's backoff delay. It can also raise Reject or Retry from "
@@ -38,6 +39,8 @@ COMMANDS = Commands()
              "many jobs, to contain memory leaks (default: never)"),
     argument("--setup", metavar="MODULE:FUNCTION", help="a function to call once in each process, "
              "before the job's module is imported, such as django:setup"),
+    argument("--start-limit", metavar="TIME", type=kinds.duration, help="replace a process whose "
+             "imports and setup take longer (default: no limit, but a warning after 20s)"),
     argument("--burst", action="store_true",
              help="exit when the queues have no ready messages and no job is running"),
     argument("--lease", metavar="TIME", type=kinds.lease, default=30.0, help="if this machine "
@@ -49,7 +52,7 @@ COMMANDS = Commands()
     argument("--grace", metavar="TIME", type=kinds.wait, default=8.0, help="time that running jobs "
              "get to finish at shutdown; after that, they are stopped and their messages are "
              "returned to the queue (default: 8s)"),
-    argument("--quiet", action="store_true", help="log only failures"),
+    argument("--quiet", action="store_true", help="log only failures and warnings"),
     argument("--log-format", type=str.lower, choices=("terminal", "file", "json"),
              help="file adds the date to each time, and json writes one object per line (default: "
              "terminal on a terminal, otherwise file)"),
@@ -67,7 +70,8 @@ def work(client: Client, arguments: argparse.Namespace, output: Output) -> int:
         [client.queue(name) for name in arguments.queues or ["default"]], arguments.function,
         arguments.processes, arguments.lease, arguments.prefetch, arguments.grace,
         time_limit_s=arguments.time_limit, concurrency=arguments.concurrency,
-        max_jobs=arguments.max_jobs, setup=arguments.setup, burst=arguments.burst)
+        max_jobs=arguments.max_jobs, setup=arguments.setup, burst=arguments.burst,
+        start_limit_s=arguments.start_limit)
     with printed_log(output.stderr, arguments.log_format, arguments.quiet):
         pool.run()
     return INTERRUPTED if pool.signal == signal.SIGINT else DONE

@@ -11,18 +11,18 @@ from typing import TextIO
 
 from raftnet import CLIENT_NAME
 from raftnet.cli.terminal.text import one_line
-from raftnet.client.core.logs import NAME
 from raftnet.input.redaction import hide_tokens
 
 
 @contextlib.contextmanager
 def printed_log(stream: TextIO, form: str | None, quiet: bool) -> Iterator[None]:
-    """Print the library's log inside the block. `form` is "terminal", "file" or "json"."""
-    logger = logging.getLogger(NAME)
+    """Print all loggers' records inside the block. `form` is "terminal", "file" or "json"."""
+    logger = logging.getLogger()
     handler = _Lines(stream, form or ("terminal" if stream.isatty() else "file"))
     level = logger.level
     logger.addHandler(handler)
     logger.setLevel(logging.WARNING if quiet else logging.INFO)
+    handler.setLevel(logging.WARNING if quiet else logging.NOTSET)
     try:
         yield
     finally:
@@ -55,15 +55,17 @@ class _Lines(logging.Handler):
         return True
 
     def format(self, record: logging.LogRecord) -> str:
-        job, trace = getattr(record, "job", {}), getattr(record, "traceback", "")
-        text = record.getMessage().removesuffix(f"\n{trace}")
+        job, is_of_worker = getattr(record, "job", {}), hasattr(record, "in_job")
         when = datetime.fromtimestamp(record.created).astimezone()
         if self._form == "json":
-            return json.dumps({"time": when.isoformat(timespec="milliseconds"),
-                               "level": record.levelname.lower(), "text": text}
-                              | job | ({"traceback": trace} if trace else {}))
-        if not job and record.levelno < logging.WARNING:        # the pool has started or stopped
-            return f"{CLIENT_NAME}: {one_line(text)}"
+            trace = getattr(record, "traceback", "")
+            return json.dumps({
+                "time": when.isoformat(timespec="milliseconds"), "level": record.levelname.lower(),
+                "text": getattr(record, "plain_text", record.getMessage())}
+                | (vars(record)["in_job"] | {"logger": record.name} if is_of_worker else job)
+                | ({"traceback": trace} if trace else {}))
+        if not (job or is_of_worker) and record.levelno < logging.WARNING:
+            return f"{CLIENT_NAME}: {one_line(record.getMessage())}"    # it has started or stopped
         time = f"{when:%Y-%m-%d }" * (self._form == "file") + f"{when:%H:%M:%S.%f}"[:-3]
-        mark = "WARNING: " if record.levelno >= logging.WARNING else ""
-        return "\n".join(map(one_line, [f"[{time}] {mark}{text}", *trace.splitlines()]))
+        mark = "" if record.levelno == logging.INFO else f"{record.levelname}: "
+        return "\n".join(map(one_line, f"[{time}] {mark}{record.getMessage()}".split("\n")))

@@ -20,6 +20,7 @@ A worker process, and what both sides use:
     worker.py       its main function: loads the user's function and calls it
     asyncjobs.py    runs async functions on one event loop, and cancels them
     isolation.py    its signals, its output, and its end when the pool dies
+    forwarding.py   sends its log records and warnings to the pool
     channel.py      the reports that it sends to the pool
     functions.py    passing a function to it
     signals.py      Ctrl-C and SIGTERM

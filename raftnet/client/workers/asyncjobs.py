@@ -20,6 +20,7 @@ from typing import Any
 
 from raftnet.client.values.endings import Ending
 from raftnet.client.values.receipts import LeasedMessage
+from raftnet.client.workers import forwarding
 from raftnet.client.workers.channel import (
     PROBE,
     STARTED_ASYNC,
@@ -122,6 +123,7 @@ class AsyncJobs:
         job, error, limit = _Job(message.delivery), None, asyncio.timeout(self._time_limit_s)
         value = None
         _current.set(job)
+        forwarding.delivery.set(job.delivery)
         self._owners[asyncio.current_task()] = job.delivery
         self._channel.send((STARTED_ASYNC, job.delivery))
         with contextlib.suppress(TimeoutError):

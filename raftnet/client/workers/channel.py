@@ -28,6 +28,7 @@ PROBE = "probe"             # asks a process with async jobs for a Blocker
 STARTED = 0                 # the function is being called
 STARTED_ASYNC = 1           # the same, for a job that can be cancelled
 SUCCEEDED = 2               # short for Finished with ACK and without a result
+EXITED = 3                  # the same, but the function called sys.exit(0)
 _LENGTH = struct.Struct(">Q")
 
 
@@ -48,6 +49,8 @@ class Startup(NamedTuple):
     program: Program
     endpoint: Endpoint
     timeout_s: float | None
+    # By logger name. None from a pool of an earlier release, which cannot read Logged and EXITED.
+    log_levels: dict[str, int] | None = None
 
 
 class Loaded(NamedTuple):
@@ -71,6 +74,15 @@ class Finished(NamedTuple):
     ending: Ending
     trace: str
     result: JobResult | None = None
+
+
+class Logged(NamedTuple):
+    """A log record, and the files that the process has written it to ("" for a NullHandler).
+    `delivery` is 0 outside of async jobs."""
+
+    delivery: int
+    fields: dict[str, Any]
+    files: list[str]
 
 
 class Blocker(NamedTuple):
@@ -117,7 +129,7 @@ class Channel:
         self._socket.set_inheritable(False)
         self._socket.setblocking(True)
         self._received = bytearray()
-        self._sending = threading.Lock()
+        self._sending = threading.RLock()       # a signal handler may log
         self._pid = os.getpid()
         # Linux wakes a blocked recv, but not a poll, each time the pool reads one of our reports.
         self._poll = select.poll() if hasattr(select, "poll") else None

@@ -4,7 +4,8 @@ The function is sent by name, as `module:function` or pickled, so it must be in 
 processes can import. Every error is a MalformedError that says what to do.
 """
 
-import importlib
+import importlib.machinery
+import importlib.util
 import inspect
 import io
 import multiprocessing
@@ -14,7 +15,7 @@ import sys
 import traceback
 from collections.abc import Callable
 from multiprocessing import spawn
-from types import ModuleType
+from types import FunctionType, ModuleType
 from typing import Any
 
 from raftnet.client.values.endings import reason_of
@@ -27,6 +28,7 @@ GUARD = ("worker processes import the main program, so its startup code must be 
 SETUP_ADVICE = ("; if a framework must be initialized before this import, pass its setup function, "
                 'as in --setup django:setup or setup="django:setup"')
 _FORM = "expected module:function, such as tasks:send_mail"
+_PICKLED_MAIN = pickle.SHORT_BINUNICODE + b"\x08__main__"
 _SHOWN_MAX = 20             # function names listed in an error
 _importing_main = False
 
@@ -80,12 +82,18 @@ def is_in_main(packed: str | bytes) -> bool:
     return packed.startswith("__main__:") if isinstance(packed, str) else b"__main__" in packed
 
 
-def import_main(program: Program, advice: str) -> None:
-    """Import the pool's main program under another name than __main__."""
+def import_main(program: Program, advice: str, needed: list[str | bytes | None]) -> None:
+    """Import the pool's main program under another name than __main__. A __main__.py often has no
+    guard, so it is imported only if it defines one of the `needed` functions."""
     global _importing_main
     _importing_main = True
     try:
         spawn.prepare(program.preparation)
+        name = program.preparation.get("init_main_from_name", "")
+        if name.rpartition(".")[2] == "__main__" and any(
+                is_in_main(each) if isinstance(each, str) else _PICKLED_MAIN in each
+                for each in needed if each):
+            _import_package_main(name)
     except _UnguardedError as error:
         raise MalformedError(str(error)) from error
     except BaseException as error:
@@ -93,6 +101,34 @@ def import_main(program: Program, advice: str) -> None:
                              f"{_describe(error)}{advice}") from error
     finally:
         _importing_main = False
+
+
+def _import_package_main(name: str) -> None:
+    """Import the __main__.py of a package, folder or zip file, which multiprocessing leaves out."""
+    finder: Any = importlib.util if "." in name else importlib.machinery.PathFinder
+    spec = finder.find_spec(name)
+    module = sys.modules["__main__"] = sys.modules["__mp_main__"] = importlib.util.module_from_spec(
+        spec)
+    module.__name__ = "__mp_main__"
+    exec(spec.loader.get_code(name), vars(module))     # noqa: S102  # as an import does
+
+
+def check_signature(function: Function) -> None:
+    """Refuse a function that cannot be called with a message. A decorator may supply arguments, so
+    only the outermost signature counts, and none that a wrapper has copied."""
+    if hasattr(function, "__signature__") or (
+            hasattr(function, "__wrapped__") and type(function) is not FunctionType):
+        return
+    try:
+        signature = inspect.signature(function, follow_wrapped=False)
+    except (TypeError, ValueError):     # a built-in function has none
+        return
+    try:
+        signature.bind(None)
+    except TypeError as error:
+        raise MalformedError(f"{name_of(function)} is called with one argument, the message, but "
+                             f"its parameters do not fit ({error}): give it one required "
+                             "parameter, and read further values from message.json()") from None
 
 
 def call_setup(packed: str | bytes) -> None:

@@ -11,6 +11,7 @@ import io
 import multiprocessing
 import os
 import signal
+import socket
 import sys
 import threading
 from collections.abc import Callable
@@ -20,6 +21,7 @@ from raftnet.client.workers.signals import NUMBERS, Signals
 # Starts a real thread even after the user's code has applied the patches of gevent or eventlet.
 # `threading` does not list it, because gevent's patch fails during an import if it finds a thread.
 start_thread = _thread.start_new_thread
+_SIGNALS_MAX = 400          # more than a socket holds
 
 
 def isolate(wait_for_pool: Callable[[], object]) -> None:
@@ -83,6 +85,43 @@ def _ignore_signals() -> None:
         unblock()
 
     os.register_at_fork(before=block, after_in_parent=unblock, after_in_child=restore)
+
+
+class SignalCounter:
+    """Counts the signals that reach a Python handler, whichever one a job has installed. A handler
+    that exits with status 0 has interrupted its job. Create it in the main thread."""
+
+    def __init__(self) -> None:
+        self._reader, self._writer = socket.socketpair()
+        self._reader.setblocking(False)
+        self._writer.setblocking(False)
+        self._count = 0
+        self._listen()
+        if hasattr(os, "register_at_fork"):
+            os.register_at_fork(after_in_child=self._stop_listening)
+
+    def count(self) -> int:
+        """Return the number of signals so far."""
+        with contextlib.suppress(OSError):      # there is none
+            numbers = self._reader.recv(_SIGNALS_MAX)
+            self._count += len(numbers)
+        return self._count
+
+    def has_none_since(self, count: int) -> bool:
+        """Return whether it is certain that no further signal has arrived. It is not if an event
+        loop has taken over the wake-up descriptor."""
+        return self._listen() and self.count() == count
+
+    def _listen(self) -> bool:
+        before = signal.set_wakeup_fd(self._writer.fileno(), warn_on_full_buffer=False)
+        if before not in (-1, self._writer.fileno()):
+            with contextlib.suppress(OSError, ValueError):      # it is closed
+                signal.set_wakeup_fd(before)
+        return before == self._writer.fileno()
+
+    def _stop_listening(self) -> None:
+        if self._listen():
+            signal.set_wakeup_fd(-1)
 
 
 def _write_whole_lines() -> None:

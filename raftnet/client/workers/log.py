@@ -2,7 +2,12 @@
 
 Rules: a separate thread calls the handlers, so that an unread pipe cannot delay lease extensions.
 Lines that find no room are dropped and counted. The record of a job has the attribute `job`, a dict
-of its fields. A traceback follows the first line of the message.
+of its fields. A traceback follows the first line of the message, indented so that its text cannot
+pass for another line.
+
+The records of worker processes go to the handlers of their own loggers. They have the attributes
+`in_job`, a dict that is empty between jobs, `plain_text` and `traceback`. They may fill only half of the
+room, and their senders are slowed down before any is dropped.
 """
 
 import contextlib
@@ -12,11 +17,20 @@ import threading
 from typing import Any
 
 from raftnet.client.blocking.stopping import END_S
+from raftnet.client.core.clocks import clock
 from raftnet.client.core.logs import NAME
+from raftnet.client.workers import forwarding
+from raftnet.client.workers.channel import Logged
 from raftnet.client.workers.process import Job
 from raftnet.wire.queueresults import Outcome
 
-_WAITING_MAX = 10_000
+_WAITING_MAX = 10_000       # units: a line is one, and one more for each _UNIT characters
+_UNIT = 2_048
+_SLOW_FROM = 1_000          # waiting units, from which on each costs its sender _SLOW_S
+_SLOW_S = 0.0005
+_TRACEBACK = "Traceback (most recent call last):"
+
+_Waiting = tuple[logging.LogRecord, list[str] | None, int]      # Logged.files, and its units
 
 
 class PoolLog:
@@ -24,7 +38,9 @@ class PoolLog:
 
     def __init__(self) -> None:
         self._logger = logging.getLogger(NAME)
-        self._records: queue.SimpleQueue[logging.LogRecord | None] = queue.SimpleQueue()
+        self._records: queue.SimpleQueue[_Waiting | None] = queue.SimpleQueue()
+        self._added = self._handled = 0     # units; each is changed by one thread
+        self._slow_until = 0.0
         self._dropped = 0
         self._thread = threading.Thread(target=self._handle, name="raftnet log", daemon=True)
         self._thread.start()
@@ -63,6 +79,28 @@ class PoolLog:
                   f"{message.queue}: message {message.id}, attempt {message.deliveries}, "
                   f"{job.duration_s:.3f} s: {text}", job.trace.rstrip(), fields)
 
+    def forward(self, logged: Logged, job: Job | None) -> float:
+        """Log the record of a worker process. Returns how long to read nothing more from it."""
+        units = 1 + sum([len(each) for each in logged.fields.values() if type(each) is str]) // _UNIT
+        waiting = self._added - self._handled
+        if waiting >= _WAITING_MAX // 2:
+            self._dropped += 1
+            return 0.0
+        record = logging.makeLogRecord(logged.fields)
+        text, trace, fields, prefix = record.msg, record.exc_text or "", {}, ""
+        if job is not None:
+            message = job.message
+            fields = {"queue": message.queue, "id": message.id, "attempt": message.deliveries}
+            prefix = f"{message.queue}: message {message.id}: "
+        record.msg, record.exc_text = _indented(prefix + text, trace), None
+        vars(record).update(in_job=fields, plain_text=text, traceback=trace)
+        self._note_dropped()
+        self._put(record, logged.files, units)
+        if waiting < _SLOW_FROM:
+            return 0.0
+        self._slow_until = max(self._slow_until, clock()) + units * _SLOW_S
+        return self._slow_until - clock()
+
     def close(self) -> None:
         """Wait for the remaining lines to be written, but not for long."""
         self._note_dropped()
@@ -73,25 +111,53 @@ class PoolLog:
              job: dict[str, Any] | None = None) -> None:
         if not self._logger.isEnabledFor(level):
             return
-        if self._records.qsize() >= _WAITING_MAX:
+        if self._added - self._handled >= _WAITING_MAX:
             self._dropped += 1
             return
         self._note_dropped()
-        self._records.put(self._logger.makeRecord(
-            NAME, level, __file__, 0, "%s\n%s" if trace else "%s%s", (text, trace), None,
-            extra={"job": job, "traceback": trace} if job else None))
+        self._put(self._logger.makeRecord(
+            NAME, level, __file__, 0, _indented(text, trace), (), None,
+            extra={"job": job, "plain_text": text, "traceback": trace} if job else None),
+            None, 1 + len(trace) // _UNIT)
+
+    def _put(self, record: logging.LogRecord, files: list[str] | None, units: int) -> None:
+        self._added += units
+        self._records.put((record, files, units))
 
     def _note_dropped(self) -> None:
         if self._dropped:
             text = f"dropped {self._dropped} log lines: the output is not being read"
-            self._records.put(self._logger.makeRecord(NAME, logging.WARNING, __file__, 0, text, (),
-                                                      None))
+            self._put(self._logger.makeRecord(NAME, logging.WARNING, __file__, 0, text, (), None),
+                      None, 1)
             self._dropped = 0
 
     def _handle(self) -> None:
-        while (record := self._records.get()) is not None:
+        while (waiting := self._records.get()) is not None:
+            record, files, units = waiting
             with contextlib.suppress(Exception):        # a broken handler must not end the log
-                self._logger.handle(record)
+                if files is None:
+                    self._logger.handle(record)
+                else:
+                    _handle_forwarded(record, files)
+            self._handled += units
+
+
+def _handle_forwarded(record: logging.LogRecord, files: list[str]) -> None:
+    """Call the program's handlers, except those of the files that already have the record."""
+    handlers = [each for logger in forwarding.chain(record.name) for each in logger.handlers]
+    if not handlers and not files and logging.lastResort is not None:
+        handlers = [logging.lastResort]
+    for handler in handlers:
+        if (record.levelno >= max(handler.level, logging.root.manager.disable + 1)
+                and getattr(handler, "baseFilename", None) not in files):
+            handler.handle(record)
+
+
+def _indented(text: str, trace: str) -> str:
+    """Join the two. Only the first line, and the heading of a traceback, begin at the margin."""
+    first, *rest = f"{text}\n{trace}".splitlines()
+    return "\n".join([first, *(line if line.startswith(" ") or line == _TRACEBACK else f"  {line}"
+                               for line in rest)])
 
 
 def _outcome(job: Job) -> str:

@@ -38,7 +38,7 @@ class WorkerPool:
                  lease_s: Time = 30.0, prefetch: int = 1, grace_s: Time = 8.0, *,
                  time_limit_s: Time | None = None, concurrency: int = 1,
                  max_jobs: int | None = None, setup: Function | str | None = None,
-                 burst: bool = False) -> None:
+                 burst: bool = False, start_limit_s: Time | None = None) -> None:
         queues = list(messages) if isinstance(messages, Sequence) else [messages]
         if not 1 <= len(queues) <= QUEUES_MAX:
             raise MalformedError(f"a pool serves 1 to {QUEUES_MAX} queues, not {len(queues)}")
@@ -55,9 +55,10 @@ class WorkerPool:
             prefetch=bounded_count(prefetch, "dequeue_count_max", "prefetch"),
             lease_s=bounded_milliseconds(lease_s, "lease_s", "lease_ms_max") / 1000,
             grace_s=_grace(grace_s),
-            time_limit_s=None if time_limit_s is None else _time_limit(time_limit_s),
+            time_limit_s=_limit(time_limit_s, "time_limit_s"),
             max_jobs=None if max_jobs is None else check_count(max_jobs, "max_jobs"),
-            burst=bool(burst))
+            burst=bool(burst),
+            start_limit_s=_limit(start_limit_s, "start_limit_s"))
         self._is_stopped = self._is_hurried = False
         self._running: tuple[asyncio.AbstractEventLoop, Supervisor] | None = None
         self._error: BaseException | None = None
@@ -72,7 +73,8 @@ class WorkerPool:
 
     def run(self) -> None:
         """Run the pool, once. Raises RaftnetError if no node answers at first, if a worker process
-        cannot load the function, and if the cluster refuses the pool for good."""
+        cannot load the function, if none can start for five minutes, and if the cluster refuses
+        the pool for good."""
         # The event loop has its own thread, because the caller may be running one.
         done = threading.Event()
         thread = threading.Thread(target=self._run, args=(describe_program(), done),
@@ -128,9 +130,10 @@ def _grace(time: Time) -> float:
     return seconds
 
 
-def _time_limit(time: Time) -> float:
-    seconds = to_seconds(time, "time_limit_s")
+def _limit(time: Time | None, name: str) -> float | None:
+    if time is None:
+        return None
+    seconds = to_seconds(time, name)
     if isinstance(seconds, bool) or not 0 < seconds < math.inf:
-        raise MalformedError(f"time_limit_s must be a time above 0, or None for no limit, not "
-                             f"{time!r}")
+        raise MalformedError(f"{name} must be a time above 0, or None for no limit, not {time!r}")
     return seconds

@@ -49,20 +49,25 @@ class Job:
     trace: str = ""
     result: JobResult | None = None     # to be sent with the ack
     is_requested: bool = False          # the function chose its ending, and did not fail
+    has_exited: bool = False            # it called sys.exit(0)
     timer: asyncio.TimerHandle | None = None
 
 
 class WorkerProcess(asyncio.BufferedProtocol):
     """One worker process, which takes at most `jobs_max` jobs. `on_done` is called with each job
-    that has ended, and also with each job that the process never started."""
+    that has ended, and also with each job that the process never started. `on_logged` is
+    PoolLog.forward."""
 
-    def __init__(self, startup: Startup, jobs_max: float, on_done: Callable[[Job], None]) -> None:
+    def __init__(self, startup: Startup, jobs_max: float, on_done: Callable[[Job], None],
+                 on_logged: Callable[[channel.Logged, Job | None], float] = lambda *_: 0.0
+                 ) -> None:
         self.jobs: dict[int, Job] = {}      # by delivery number
         self.jobs_taken = 0
         self.pid = 0
         self._startup = startup
         self._jobs_max = jobs_max
         self._on_done = on_done
+        self._on_logged = on_logged
         self._loop = asyncio.get_running_loop()
         self._socket: socket.socket
         self._popen: spawning.Spawned | None = None
@@ -76,15 +81,20 @@ class WorkerProcess(asyncio.BufferedProtocol):
         self._killed_for: Ending | None = None
 
     @property
+    def is_ready(self) -> bool:
+        """Whether the process has loaded the function."""
+        return self._is_ready
+
+    @property
     def jobs_left(self) -> float:
         """How many more jobs the process takes before it ends; 0 while it is starting."""
         return self._jobs_max - self.jobs_taken if self._is_ready and not self._is_retired else 0
 
     # --- its life
 
-    async def start(self) -> None:
+    async def start(self, limit_s: float | None = None) -> None:
         """Start the process, and wait until it has loaded the function. Raises MalformedError if
-        it cannot, and WorkerDiedError."""
+        it cannot, and WorkerDiedError. After `limit_s`, it is killed."""
         try:
             ours, theirs = socket.socketpair()
             with theirs, contextlib.ExitStack() as on_error:
@@ -99,7 +109,12 @@ class WorkerProcess(asyncio.BufferedProtocol):
                          daemon=True).start()
         await self._loop.create_connection(lambda: self, sock=ours)
         self._transport.write(channel.encode(self._startup))
-        loaded = await self._loaded
+        if not (await asyncio.wait([self._loaded], timeout=limit_s))[0]:
+            self._kill_group()
+            await self.wait()
+            raise WorkerKilledError(f"the worker process was not ready after {limit_s:g} s (the "
+                                    "start limit), and was killed")
+        loaded = self._loaded.result()
         if loaded is None:
             died = await self.wait()
             raise type(died)(f"{died} during startup (see stderr for the cause)")
@@ -149,6 +164,8 @@ class WorkerProcess(asyncio.BufferedProtocol):
     def _on_exit(self) -> None:
         self._is_retired = True
         self._exited.set()
+        if self._transport is not None:
+            self._transport.resume_reading()
         # Its last reports can still be read. A descendant outside the group may hold the socket.
         self._loop.call_later(_EXIT_S, lambda: self._transport and self._transport.abort())
 
@@ -171,22 +188,31 @@ class WorkerProcess(asyncio.BufferedProtocol):
 
     def buffer_updated(self, count: int) -> None:
         self._received += self._buffer[:count]
+        pause_s = 0.0
         for report in channel.decode(self._received):
             match report:
                 case (kind, delivery) if type(report) is tuple:
                     if (job := self.jobs.get(delivery)) is None:
                         pass
-                    elif kind == channel.SUCCEEDED:
+                    elif kind in (channel.SUCCEEDED, channel.EXITED):
+                        job.has_exited = kind == channel.EXITED
                         self._note_finished(job, ACK, "", None)
                     else:
                         job.started = self._loop.time()
                         self._set_timer(job, CANCEL_S if kind == channel.STARTED_ASYNC else 0.0)
+                case channel.Logged(delivery):
+                    if self._startup.concurrency == 1:      # also from the threads of a job
+                        delivery = next((key for key, job in self.jobs.items() if job.started), 0)
+                    pause_s = self._on_logged(report, self.jobs.get(delivery))
                 case channel.Loaded():
                     self._loaded.set_result(report)
                 case channel.Blocker(delivery):
                     self._kill_overdue(self.jobs.get(delivery))
                 case _ if (job := self.jobs.get(report.delivery)) is not None:
                     self._note(job, report)
+        if pause_s > 0 and not (self._closed.is_set() or self._exited.is_set()):
+            self._transport.pause_reading()
+            self._loop.call_later(pause_s, self._transport.resume_reading)
 
     # --- jobs
 

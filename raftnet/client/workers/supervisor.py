@@ -13,8 +13,10 @@ from typing import Any, NamedTuple
 
 from raftnet.client.blocking.stopping import END_S
 from raftnet.client.calls.retrying import PAUSE_S_MAX, PAUSE_S_MIN
+from raftnet.client.core.clocks import clock
 from raftnet.client.values.checks import queue_name
 from raftnet.client.values.endings import Ending
+from raftnet.client.workers import forwarding
 from raftnet.client.workers.channel import Program, Startup
 from raftnet.client.workers.cluster import Cluster
 from raftnet.client.workers.gathering import Gathering
@@ -32,6 +34,11 @@ from raftnet.errors import MalformedError
 
 _TICK_S = 1.0
 _STARTS_MAX = 5             # attempts, if a new pool's process is killed each time
+SLOW_START_S = 20.0         # then a process that is still starting is reported
+_SLOW_AGAIN_S = 180.0
+_ALIVE_S = 10.0             # an idle process that ends earlier has died at its start
+FAILING_S = 300.0           # the pool ends if all processes have died at their start for so long
+_INTERRUPTED = Ending("nack", 0.0, "the job called sys.exit() while the pool was stopping")
 _CUT_OFF = Ending("nack", 0.0, "the pool stopped before the job finished")
 _UNTOUCHED = Ending("release")
 
@@ -50,6 +57,7 @@ class Options(NamedTuple):
     time_limit_s: float | None
     max_jobs: int | None
     burst: bool
+    start_limit_s: float | None
 
 
 class Supervisor:
@@ -68,6 +76,7 @@ class Supervisor:
         self._orphans = Orphans()
         self._tasks: set[asyncio.Task[None]] = set()
         self._started = 0           # processes of the initial set that are ready
+        self._failing: dict[object, float] = {}     # by task: since when its processes die at once
         self._stopping = asyncio.Event()
         self._hurried = asyncio.Event()
         self._error: BaseException | None = None        # the first that ended a task
@@ -108,6 +117,10 @@ class Supervisor:
         self._advance()
 
     async def _connect(self) -> None:
+        for queue in self._options.queues:
+            if "," in queue:
+                self._log.warn(f"{queue!r} is the name of one queue: to serve several, repeat -q, "
+                               "or pass a list of names in Python")
         await self._cluster.connect(queue_name(self._options.queues[0]))
         self._spawn(self._keep_process())       # one first, so that a problem is reported once
 
@@ -179,6 +192,8 @@ class Supervisor:
             self._intake.ready.appendleft(job.message)
             self._advance()
             return
+        if job.has_exited and job.outcome is None and self._stopping.is_set():
+            job.ending = _INTERRUPTED       # it may have noticed the shutdown
         self._settling.add(job)     # its room is refilled when it is settled
         if not self._stopping.is_set():
             self._start_jobs()
@@ -195,8 +210,11 @@ class Supervisor:
         while True:
             if process is not None:
                 self._advance()
+                ready_at = clock()
                 died = await process.wait()
                 self._processes.remove(process)
+                if process.jobs_taken or clock() > ready_at + _ALIVE_S:
+                    self._failing.pop(asyncio.current_task(), None)
                 self._advance()
             if self._stopping.is_set():
                 return
@@ -204,6 +222,7 @@ class Supervisor:
                 pause_s = PAUSE_S_MIN
             else:
                 if process is not None:
+                    self._note_failure(died)
                     self._log.warn(f"{died} before its first job; restarting it")
                 with contextlib.suppress(TimeoutError):
                     await asyncio.wait_for(self._stopping.wait(), pause_s)
@@ -211,8 +230,18 @@ class Supervisor:
             try:
                 process = await self._start()
             except (WorkerDiedError, MalformedError) as error:
+                self._note_failure(error)
                 self._log.warn(f"cannot restart a worker process: {error}; retrying")
                 process = None
+
+    def _note_failure(self, error: Exception) -> None:
+        """Note that this task's process died at its start. Raises if all have done so for long."""
+        self._failing.setdefault(asyncio.current_task(), clock())
+        if (len(self._failing) == self._options.processes
+                and clock() >= max(self._failing.values()) + FAILING_S
+                and not any(process.is_ready for process in self._processes)):
+            raise WorkerDiedError(f"no worker process has been able to start for {FAILING_S:g} s, "
+                                  f"so the pool ends: {error}")
 
     async def _start_initial(self) -> WorkerProcess | None:
         """Start a process, retrying if it is killed. Any other failure ends the pool."""
@@ -240,18 +269,29 @@ class Supervisor:
         options, cluster = self._options, self._cluster
         process = WorkerProcess(
             Startup(options.function, options.setup, options.concurrency, options.time_limit_s,
-                    self._program, cluster.endpoint, cluster.timeout_s),
-            options.max_jobs or math.inf, self._on_job_done)
+                    self._program, cluster.endpoint, cluster.timeout_s, forwarding.levels()),
+            options.max_jobs or math.inf, self._on_job_done, self._log.forward)
         self._processes.append(process)
+        watching = asyncio.create_task(self._report_slow_start(process))
         try:
-            await process.start()
+            await process.start(options.start_limit_s)
         except (WorkerDiedError, MalformedError):
             self._processes.remove(process)
             if self._stopping.is_set():
                 return None
             raise
+        finally:
+            watching.cancel()
         self._reap_orphans()        # notes its group
         return process
+
+    async def _report_slow_start(self, process: WorkerProcess) -> None:
+        began = clock()
+        await asyncio.sleep(SLOW_START_S)
+        while True:
+            self._log.warn(f"worker process {process.pid} is still in its imports or setup after "
+                           f"{clock() - began:.0f} s; --start-limit replaces one that hangs")
+            await asyncio.sleep(_SLOW_AGAIN_S)
 
     # --- shutting down
 

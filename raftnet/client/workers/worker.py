@@ -17,8 +17,9 @@ from raftnet.client.client import Client
 from raftnet.client.values.endings import ACK, Ending, ending_after, is_request
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.values.results import JobResult
-from raftnet.client.workers import functions, isolation
+from raftnet.client.workers import forwarding, functions, isolation
 from raftnet.client.workers.channel import (
+    EXITED,
     STARTED,
     SUCCEEDED,
     Channel,
@@ -60,14 +61,18 @@ def _run(descriptor: int, wait_for_pool: Callable[[], object]) -> None:
 
 
 def _serve(channel: Channel, startup: Startup) -> None:
+    if startup.log_levels is not None:
+        forwarding.forward(channel, startup.log_levels[""])
     try:
         function = _load(startup)
+        functions.check_signature(function)
         is_async = _is_async(function, startup.concurrency)
     except MalformedError as error:
         channel.send(Loaded(str(error)))
         return
+    forwarding.adopt(startup.log_levels or {})
     with Client(startup.endpoint, startup.timeout_s) as client:
-        worker = _Worker(channel, client, function, startup.time_limit_s)
+        worker = _Worker(channel, client, function, startup)
         with contextlib.closing(worker):
             worker.run(is_async)
 
@@ -80,7 +85,7 @@ def _load(startup: Startup) -> Function:
         functions.call_setup(setup)
         setup = None
     advice = "" if startup.setup else functions.SETUP_ADVICE
-    functions.import_main(program, advice)
+    functions.import_main(program, advice, [startup.function, startup.setup])
     if setup is not None:
         functions.call_setup(setup)
     return functions.unpack(function, advice)
@@ -104,11 +109,13 @@ class _Worker:
     """The jobs of this process."""
 
     def __init__(self, channel: Channel, client: Client, function: Function,
-                 time_limit_s: float | None) -> None:
+                 startup: Startup) -> None:
         self._channel = channel
         self._client = client
         self._function = function
-        self._time_limit_s = time_limit_s
+        self._time_limit_s = startup.time_limit_s
+        self._signals = isolation.SignalCounter() if startup.log_levels is not None else None
+        self._signals_before: dict[int, int] = {}       # by the delivery number of a running job
         self._async_jobs: AsyncJobs | None = None
 
     def run(self, is_async: bool) -> None:
@@ -140,6 +147,8 @@ class _Worker:
             self._client._client_state.handed_over[message.id, message.delivery] = message
             message.client, message._on_settled = self._client, self._settled
             message._in_pool = True
+            if self._signals is not None:
+                self._signals_before[message.delivery] = self._signals.count()
             yield message
 
     def _call(self, message: LeasedMessage) -> None:
@@ -165,6 +174,11 @@ class _Worker:
         if self._channel.is_forked:     # the job's child ends as it would without a pool
             raise error or SystemExit
         isolation.flush_output()
+        before = self._signals_before.pop(message.delivery, 0)
+        if (ending is None and isinstance(error, SystemExit) and error.code in (0, None)
+                and self._signals is not None and self._signals.has_none_since(before)):
+            self._channel.send((EXITED, message.delivery))
+            return
         # If the lease's reply did not say whether it is a job, the cluster decides.
         has_result = value is not None and message._keep_ms != 0
         if error is None and ending is None and not has_result:
