@@ -215,7 +215,8 @@ class LockError(RaftnetError):
 class JobError(RaftnetError):
     """A job that has no result (client library).
 
-    `state` is "failed", "unknown", or "pending" after a timeout. `reason` says why it failed.
+    `state` is "failed", "unknown", or "pending" after a timeout. `reason` says why it failed, or
+    why the last attempt of a pending job did.
     """
 
     def __init__(self, text: str, state: str, reason: str = ""):

@@ -16,7 +16,7 @@ each of which has its own help():
     queues          QueueSize, Description, Inspected, Event, Reason, LeaseUnderWay, Bound
     inspection      MessagePage, Listed, Counts, Waiter, IdOutcomes
     queue settings  Setting, Overflow, Expired
-    jobs            Job, JobOutcome, Schedule
+    jobs            Job, JobOutcome, JobProgress, Schedule
     keys            KeyItem (a KvItem), KeyMapping, Condition, ConditionKind, NO_CONDITION
     locks           Lock, Leadership
     watches         Watching
@@ -61,7 +61,7 @@ from raftnet.client.values.endings import Reject, Retry
 from raftnet.client.values.messages import (Enqueued, IdOutcomes, KeyItem, Message, MessagePage,
                                             Purged, QueueSize, unwrap_sqs)
 from raftnet.client.values.receipts import AsyncLeasedMessage, LeasedMessage, Receipt
-from raftnet.client.values.results import JobOutcome
+from raftnet.client.values.results import JobOutcome, JobProgress
 from raftnet.client.watching import Watching
 from raftnet.errors import (DiskFullError, ErrorCode, JobError, LockError, MalformedError,
                             NoAnswerError, RaftnetError, RefusedError, StateRefusedError,
@@ -94,7 +94,8 @@ __all__ = [
     "AsyncLock", "AsyncQueue", "AsyncWatching", "Attribute", "Bound", "Changed", "Client",
     "Condition", "ConditionKind", "Consumer", "Contents", "Counts", "Credential", "Description",
     "DiskFullError", "Endpoint", "Enqueued", "Entry", "EntryKind", "ErrorCode", "Event", "Expired",
-    "Grant", "HeldSnapshot", "IdOutcomes", "Inspected", "Job", "JobError", "JobOutcome", "KeyItem",
+    "Grant", "HeldSnapshot", "IdOutcomes", "Inspected", "Job", "JobError", "JobOutcome",
+    "JobProgress", "KeyItem",
     "KeyMapping", "KvItem", "Leadership", "LeaseUnderWay", "LeasedMessage", "Limit", "Listed",
     "Lock", "LockError", "MalformedError", "MemberStatus", "Message", "MessagePage", "Moved",
     "NO_CONDITION", "NoAnswerError", "NodeStatus", "Outcome", "Overflow", "PeerStatistics",

@@ -121,6 +121,12 @@ class Results(JobsCase):
             found, out, _ = self.run_words("result", str(number), "--json")
             self.assertEqual((found, json.loads(out)), (status, {"id": number} | fields))
 
+    def test_a_pending_job_names_its_last_failure(self):
+        self.run_in_process("enqueue --keep 1h a", "dequeue --lease 1m", "nack 1:1 --reason broken")
+        self.assert_one_line(3, "pending: attempt 1 failed with 'broken'", "result", "1")
+        self.assertEqual(json.loads(self.run_words("result", "1", "--json")[1]),
+                         {"id": 1, "state": "pending", "attempt": 1, "reason": "broken"})
+
     def test_wait(self):
         with mock.patch.object(Job, "outcome", return_value=("pending", b"")) as outcome:
             self.assert_one_line(3, "use a longer --wait", "result", "1", "--wait", "1m")

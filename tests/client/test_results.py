@@ -74,6 +74,36 @@ class ResultsTest(unittest.TestCase):
             self.assertRegex(str(copy), f"^job {job.id} .*{state}.*$")
         until_watches(self.client, 0)
 
+    def test_a_pending_job_names_its_attempt_and_last_failure(self):
+        def check(job, attempt, reason, text):
+            with self.assertRaisesRegex(JobError, f"is still pending: {text}$") as raised:
+                job.result(0)
+            self.assertEqual((raised.exception.reason, *job.progress()[:2]),
+                             (reason, attempt, reason))
+
+        job, behind = (self.queue.submit(text, group="ada") for text in "ab")
+        check(job, 0, "", "no worker has taken it; check that its queue has workers")
+        check(behind, 0, "", "it waits for earlier messages of its group")
+        for number in range(1, 18):     # more than a history keeps
+            self.queue.lease(60)[0].nack(reason=f"{number:200}")
+        check(job, 17, f"{17:200}", "attempt 17 failed with ' +17', and attempt 18 is ready")
+        (message,) = self.queue.lease(60)
+        check(job, 18, f"{17:200}", "attempt 17 failed .*, and attempt 18 is running")
+        message.nack("2h30m30s", "KeyError:\nto")
+        check(job, 18, "KeyError:\nto", r".* 'KeyError:\\nto', and attempt 19 is due in 2h30m.*")
+
+    def test_a_pending_job_stays_pending_if_its_progress_is_unavailable(self):
+        job = self.queue.submit("a")
+        with mock.patch.object(jobs, "_PROGRESS_S", -1), self.assertRaisesRegex(
+                JobError, "is still pending: wait longer$"):
+            job.result(0)
+
+    def test_cancel(self):
+        running, waiting = self.queue.submit("a"), self.queue.submit("b")
+        self.queue.lease(60)
+        self.assertEqual([job.cancel() for job in (running, waiting, waiting)], [False, True, False])
+        self.assertEqual((running.state(), waiting.outcome()), ("pending", ("failed", b"cancelled")))
+
     def test_many_wait_at_once_and_leave_no_watch(self):
         futures = [self.threads.submit(self.queue.submit(json=number).result, LIMIT_S)
                    for number in range(8)]

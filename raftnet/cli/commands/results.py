@@ -24,11 +24,14 @@ COMMANDS = Commands()
     examples=("result -q jobs 3", "result -q jobs 3 --wait 1m"))
 def result(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print a job's result, or say on stderr why there is none."""
-    state, data = client.queue(arguments.queue).job(arguments.id).outcome(arguments.wait)
+    found = client.queue(arguments.queue).job(arguments.id)
+    state, data = found.outcome(arguments.wait)
+    attempt, reason, progress = found.progress() if state == "pending" else (0, "", "")
     if output.as_json:
         field = {"done": "result", "failed": "reason"}.get(state)
         output.document({"id": arguments.id, "state": state}
-                        | (text_object(field, data) if field else {}))
+                        | (text_object(field, data) if field else {})
+                        | ({"attempt": attempt, "reason": reason} if attempt or reason else {}))
     elif state == "done" and data:
         output.line(harmless_lines(printable(data)) if output.readable else data)
     if state == "done":
@@ -38,8 +41,8 @@ def result(client: Client, arguments: argparse.Namespace, output: Output) -> int
         output.say(f"{job} has failed: {printable(data)}")
         return REFUSED
     if state == "pending":
-        output.say(f"{job} is still pending; use {'a longer ' if arguments.wait else ''}--wait "
-                   "TIME to wait for it")
+        output.say(f"{job} is still pending{progress and ': '}{progress}; use "
+                   f"{'a longer ' if arguments.wait else ''}--wait TIME to wait for it")
     else:
         output.say(f"{job} is unknown: it was not enqueued to this queue with --keep, or its "
                    "result has expired")

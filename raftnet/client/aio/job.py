@@ -11,3 +11,5 @@ class AsyncJob(JobBase):
     state = awaited(Job.state)
     result = awaited(Job.result)
     outcome = awaited(Job.outcome)
+    progress = awaited(Job.progress)
+    cancel = awaited(Job.cancel)

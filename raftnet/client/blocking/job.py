@@ -3,7 +3,7 @@
 from typing import Any
 
 from raftnet.client.calls.jobs import JobBase
-from raftnet.client.values.results import JobOutcome
+from raftnet.client.values.results import JobOutcome, JobProgress
 from raftnet.client.values.times import Time
 
 
@@ -25,3 +25,13 @@ class Job(JobBase):
     def outcome(self, timeout_s: Time | None = None) -> JobOutcome:
         """Wait like `result`, but return the state and the bytes instead of raising JobError."""
         return self._client._perform(self._outcome(timeout_s))
+
+    def progress(self) -> JobProgress:
+        """Return the attempt and the last failure of a pending job. The values are empty if it has
+        ended, or if the cluster does not answer within a second."""
+        return self._client._perform(self._progress())
+
+    def cancel(self) -> bool:
+        """Remove the job's message, so that the job fails with the reason "cancelled". Returns
+        False, and changes nothing, if the job is running or has ended."""
+        return self._client._perform(self._cancel())

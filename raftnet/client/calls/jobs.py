@@ -4,31 +4,31 @@ import math
 from collections.abc import Callable
 from typing import Any
 
-from raftnet.client.calls import enqueues, keys
+from raftnet.client.calls import enqueues, keys, messages
 from raftnet.client.calls.state import CallerState
-from raftnet.client.calls.steps import Command, Question, Steps
+from raftnet.client.calls.steps import Command, Question, Steps, read
 from raftnet.client.core.clocks import clock
 from raftnet.client.values.checks import check_ids, milliseconds
-from raftnet.client.values.results import JobOutcome, read_result
+from raftnet.client.values.options import Delay, Tag
+from raftnet.client.values.results import JobOutcome, JobProgress, read_result
 from raftnet.client.values.times import Time
-from raftnet.errors import JobError, MalformedError
-from raftnet.wire import jobs
+from raftnet.errors import JobError, MalformedError, NoAnswerError, RefusedError
+from raftnet.wire import jobs, listings
 from raftnet.wire.frames import Kind
 from raftnet.wire.watches import WatchWhat, encode_watch
 
-_ADVICE = {"pending": "is still pending: wait longer, or check that its queue has workers",
-           "unknown": "is unknown: check its queue and id, or submit jobs with a longer keep time"}
+_PROGRESS_S = 1.0           # the most that asking for it adds to a wait
 _REASON_SHOWN_MAX = 300
 
 
 def submit(job: Callable[[int], Any], queue: bytes, message: str | bytes, priority: int,
-           delay_s: Time, ttl_s: Time, dedup: str | bytes | None, group: str | bytes | None,
+           delay_s: Delay, ttl_s: Time, dedup: Tag | None, group: Tag | None,
            keep_s: Time) -> Command[Any]:
     """Enqueue a job, and return `job(id)`."""
     if not milliseconds(keep_s, "keep_s"):
         raise MalformedError("keep_s must be above 0: use enqueue for a message without a result")
     sent = enqueues.enqueue(queue, message, priority, delay_s, ttl_s, dedup, group, keep_s)
-    return Command(sent.command, lambda status, payload: job(sent.read(status, payload)))
+    return sent._replace(read=lambda status, payload: job(sent.read(status, payload)))
 
 
 class JobBase:
@@ -38,6 +38,7 @@ class JobBase:
         (self.id,) = check_ids([message_id])
         self._client = client
         self._queue = queue.decode("utf-8", "surrogateescape")
+        self._name = queue
         self._key = jobs.job_key(queue, self.id)
 
     def __repr__(self) -> str:
@@ -64,18 +65,36 @@ class JobBase:
         if state == "done":
             return read_result(data)
         reason = data.decode("utf-8", "surrogateescape")
-        text = _ADVICE.get(state) or f"failed: {reason[:_REASON_SHOWN_MAX]!r}"
+        text = f"failed: {reason[:_REASON_SHOWN_MAX]!r}"
+        if state == "unknown":
+            text = "is unknown: check its queue and id, or submit jobs with a longer keep time"
+        elif state == "pending":
+            _, reason, progress = yield from self._progress()
+            text = f"is still pending: {progress or 'wait longer'}"
         raise JobError(f"job {self.id} of the queue {self._queue!r} {text}", state, reason)
+
+    def _progress(self) -> Steps[JobProgress]:
+        question = read(listings.encode_list_messages(
+            listings.Query(self._name, id=self.id, body_bytes_max=0)),
+            lambda _, payload: listings.decode_page(payload))
+        try:
+            page = yield question._replace(wait_s=min(_PROGRESS_S - self._client.timeout_s, 0.0))
+        except (NoAnswerError, RefusedError):
+            return JobProgress()
+        return JobProgress.of(page.messages[0], page.now_ms) if page.messages else JobProgress()
+
+    def _cancel(self) -> Steps[bool]:
+        return not (yield from messages.cancel(self._client._caller, self._name, self.id)).failed
 
 
 def _read_with_index(key: bytes) -> Question[tuple[JobOutcome, int | None]]:
     get = keys.get(key, None)
 
-    def read(caller: CallerState, body: bytes) -> tuple[JobOutcome, int | None]:
+    def read_reply(caller: CallerState, body: bytes) -> tuple[JobOutcome, int | None]:
         item = get.read(caller, body)
         return JobOutcome.of(item.value if item else b""), caller.read_index
 
-    return Question(get.kind, get.body, get.reply_kind, read)
+    return Question(get.kind, get.body, get.reply_kind, read_reply)
 
 
 def _read_change(_: CallerState, value: bytes) -> JobOutcome:

@@ -10,8 +10,13 @@ from raftnet.config import WireConfig
 from raftnet.errors import ErrorCode, MalformedError, RaftnetError, RefusedError
 from raftnet.wire import jobs
 from raftnet.wire.commands import Status
+from raftnet.wire.listings import Listed
+from raftnet.wire.queueresults import Reason
+from raftnet.wire.text.describevalues import readable_duration
 
 RESULT_BYTES_MAX = WireConfig().message_bytes_max - jobs.STATE_BYTES_MAX
+_FAILURES: dict[int, str] = {Reason.NACKED: "no reason given", Reason.REJECTED: "rejected",
+                             Reason.LEASE_EXPIRED: "lease expired"}
 
 
 class JobResult(NamedTuple):
@@ -49,6 +54,32 @@ class JobOutcome(NamedTuple):
         state, data = jobs.decode_job_value(value)
         is_known = state in (jobs.PENDING, jobs.DONE, jobs.FAILED)
         return cls(state.decode(), data) if is_known else cls("unknown", b"")
+
+
+class JobProgress(NamedTuple):
+    """Why a job is pending. `attempt` is the number of the running attempt, or else of the last
+    one. `reason` is that of the last failure. `text` says both in one line."""
+
+    attempt: int = 0
+    reason: str = ""
+    text: str = ""
+
+    @classmethod
+    def of(cls, message: Listed, now_ms: int) -> "JobProgress":
+        """Describe the job's message."""
+        number, wait = message.deliveries, readable_duration(
+            -((now_ms - message.due_ms) // 1000) * 1000 if message.due_ms > now_ms else 0)
+        text = {"leased": f"attempt {number} is running",
+                "delayed": f"attempt {number + 1} is due in {wait}",
+                "behind": "it waits for earlier messages of its group",
+                "ready": f"attempt {number + 1} is ready"}[message.state]
+        last = next((event for event in reversed(message.history) if event.reason in _FAILURES),
+                    None)
+        if last is None:
+            return cls(number, "", "no worker has taken it; check that its queue has workers"
+                       if message.state == "ready" else text)
+        reason = last.text.decode("utf-8", "replace") or _FAILURES[last.reason]
+        return cls(number, reason, f"attempt {last.deliveries} failed with {reason!r}, and {text}")
 
 
 def as_json(value: object) -> bytes:

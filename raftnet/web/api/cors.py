@@ -7,7 +7,7 @@ so every answer to an admitted page has them, errors included.
 
 from raftnet.web.http.messages import Problem, Request, Response
 
-_EXPOSED = "Receipt, Message-Id, Group, ETag, Applied-Index, Retry-After, Allow, Link"
+_EXPOSED = "Receipt, Message-Id, Group, ETag, Applied-Index, Retry-After, Allow, Link, Progress"
 _METHOD, _HEADERS = "access-control-request-method", "access-control-request-headers"
 _PREFLIGHT_S = 600          # a browser may keep the answer for so long
 

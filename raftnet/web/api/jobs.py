@@ -28,7 +28,11 @@ async def get_job(call: Call) -> Response:
             return answers.stored(lambda: job | text_object("result", data), len(data))
         return answers.value(data, {})
     if state == "pending":
-        return answers.document(job, 202) if call.wants_json else answers.line(state, 202)
+        attempt, reason, text = await call.queue.job(job_id).progress()
+        headers = {"Progress": text.encode("ascii", "backslashreplace").decode()} if text else {}
+        job |= {"attempt": attempt, "reason": reason} if attempt or reason else {}
+        return (answers.document(job, 202, headers) if call.wants_json
+                else answers.line(state, 202, headers))
     if state == "failed":
         reason = printable(data[:_REASON_BYTES_MAX])
         raise Problem(409, f"job {job_id} failed: {reason[:200]!r}", state=state, reason=reason)
@@ -39,7 +43,7 @@ async def get_job(call: Call) -> Response:
 ROUTES = (
     Route("GET", "/queues/{queue}/jobs/{id}", get_job, "get the result of a job",
           {200: Answer("the job is done: its result", ANY_BYTES | as_json(ref("Job"))),
-           202: Answer("the job is pending", LINES | as_json(ref("Job"))),
+           202: Answer("the job is pending", LINES | as_json(ref("Job")), ("Progress",)),
            404: "the job is unknown", 409: "the job failed, for the reason in `reason`"},
           (WAIT._replace(text="maximum time to wait for the job to end"),)),
 )

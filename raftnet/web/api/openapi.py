@@ -48,6 +48,7 @@ _GIVEN: dict[str, tuple[str, Schema]] = {
     "ETag": ('the version in quotes; "0" if the key does not exist', {"type": "string"}),
     "Receipt": ("the receipts for /ack, /nack, /reject and /extend, if there are at most 100",
                 {"type": "string"}),
+    "Progress": ("the attempt and the last failure, for people", {"type": "string"}),
     "Message-Id": ("", {"type": "integer"}),
     "Group": ("the message's group, percent-encoded, if it has one", {"type": "string"}),
     "Link": ('the URL of the next page, as rel="next"; absent on the last page',

@@ -180,8 +180,9 @@ COMPONENTS: dict[str, Schema] = {
         "groups": _NUMBER, "subscribers": _NUMBER,
         "bound": {"type": ["string", "null"],
                   "description": "the limit that holds back ready messages now"}}),
-    "Job": record({"id": _NUMBER, "state": {"enum": ["pending", "done"]}} | _texts("result"),
-                  ("id", "state")),
+    "Job": record({"id": _NUMBER, "state": {"enum": ["pending", "done"]}, "attempt": _NUMBER,
+                   "reason": {"type": "string", "description": "of the last failure"}}
+                  | _texts("result"), ("id", "state")),
     "IdOutcome": record({"id": _NUMBER, "outcome": {"enum": [
         "cancelled", "promoted", "unknown", "leased", "ready", "behind"]}}),
     "IdOutcomes": record({"outcomes": listed("IdOutcome")}),

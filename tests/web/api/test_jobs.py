@@ -169,6 +169,15 @@ class Results(QueueCase):
             self.assertEqual((await self.get(job, accept=JSON)).json["result"],
                              result.decode(errors="backslashreplace"))
 
+    async def test_a_pending_job_names_its_last_failure(self):
+        job, receipt = await self.leased_job()
+        await self.queue._client.nack(receipt, 0, "é\r\nX: 1")
+        answer = await self.get(job)
+        self.assertEqual((answer.body, answer.headers["Progress"]), (
+            b"pending\n", r"attempt 1 failed with '\xe9\r\nX: 1', and attempt 2 is ready"))
+        self.assertLessEqual({"state": "pending", "attempt": 1, "reason": "é\r\nX: 1"}.items(),
+                             (await self.get(job, accept=JSON)).json.items())
+
     async def test_results_with_a_key_and_in_a_transaction(self):
         job, receipt = await self.leased_job()
         for _ in range(2):
