@@ -101,8 +101,10 @@ class ResultsTest(unittest.TestCase):
     def test_cancel(self):
         running, waiting = self.queue.submit("a"), self.queue.submit("b")
         self.queue.lease(60)
-        self.assertEqual([job.cancel() for job in (running, waiting, waiting)], [False, True, False])
-        self.assertEqual((running.state(), waiting.outcome()), ("pending", ("failed", b"cancelled")))
+        self.assertEqual([job.cancel() for job in (running, waiting, waiting)],
+                         [False, True, False])
+        self.assertEqual((running.state(), waiting.outcome()),
+                         ("pending", ("failed", b"cancelled")))
 
     def test_many_wait_at_once_and_leave_no_watch(self):
         futures = [self.threads.submit(self.queue.submit(json=number).result, LIMIT_S)

@@ -59,7 +59,8 @@ class Programs(ProgramCase):
                          {("jobs", 1, 1)})
         self.assertEqual([(line["level"], line.get("logger"), line["text"].partition(" (")[0])
                           for line in lines[:-1]],
-                         [("info", "root", "by the root 100"), ("warning", "shop", f"two\n{FORGED}"),
+                         [("info", "root", "by the root 100"),
+                          ("warning", "shop", f"two\n{FORGED}"),
                           ("warning", "py.warnings", "UserWarning: deprecated"),
                           ("error", "threading", "exception in thread helper")])
         self.assertIn("invalid literal", lines[-2]["traceback"])

@@ -61,7 +61,7 @@ def forward(channel: Channel, root_level: int) -> None:
         if not own or loggers[-1] is logging.root and all(
                 isinstance(each, logging.FileHandler | logging.NullHandler) for each in own):
             with contextlib.suppress(OSError):      # the pool has closed the socket
-                channel.send(Logged(delivery.get(), _fields(record), files))
+                channel.send(Logged(delivery.get(), _attributes(record), files))
 
     def explicit_config(**options: Any) -> None:
         """Ignore the call that `logging.info` and its relatives make if there is no handler."""
@@ -75,7 +75,7 @@ def forward(channel: Channel, root_level: int) -> None:
     threading.excepthook = _log_thread_error
 
 
-def _fields(record: logging.LogRecord) -> dict[str, Any]:
+def _attributes(record: logging.LogRecord) -> dict[str, Any]:
     """Return the record's attributes, with its message and traceback as text."""
     try:
         text = record.getMessage()

@@ -6,8 +6,8 @@ of its fields. A traceback follows the first line of the message, indented so th
 pass for another line.
 
 The records of worker processes go to the handlers of their own loggers. They have the attributes
-`in_job`, a dict that is empty between jobs, `plain_text` and `traceback`. They may fill only half of the
-room, and their senders are slowed down before any is dropped.
+`in_job`, a dict that is empty between jobs, `plain_text` and `traceback`. They may fill only half
+of the room, and their senders are slowed down before any is dropped.
 """
 
 import contextlib
@@ -81,7 +81,7 @@ class PoolLog:
 
     def forward(self, logged: Logged, job: Job | None) -> float:
         """Log the record of a worker process. Returns how long to read nothing more from it."""
-        units = 1 + sum([len(each) for each in logged.fields.values() if type(each) is str]) // _UNIT
+        units = 1 + sum(len(each) for each in logged.fields.values() if type(each) is str) // _UNIT
         waiting = self._added - self._handled
         if waiting >= _WAITING_MAX // 2:
             self._dropped += 1
