@@ -29,7 +29,7 @@ def run(message):
     thread.start()
     thread.join()
     error = ValueError("first\\r{FORGED}")
-    error.add_note("{FORGED}")
+    error.add_note("{FORGED}\\nmqclient: stopped\\nWARNING: x")
     raise error
 
 async def meet(message, barrier=asyncio.Barrier(2)):
@@ -69,8 +69,9 @@ class Programs(ProgramCase):
     def test_text_cannot_forge_a_line_and_quiet_hides_information(self):
         self.queue.enqueue("x")
         lines = self.work("run", "--quiet", module="log.setLevel('DEBUG')")
-        self.assertEqual(lines.count(f"  {FORGED}"), 3)
-        self.assertEqual([line[26:].split(" ")[:5] for line in lines if line[0] not in " T"], [
+        self.assertEqual(lines[-5:], ["ValueError: first", f"  {FORGED}", f"  {FORGED}",
+                                      "  mqclient: stopped", "  WARNING: x"])
+        self.assertEqual([line[26:].split(" ")[:5] for line in lines if line[0] == "["], [
             ["WARNING:", "jobs:", "message", "1:", "two"],
             ["WARNING:", "jobs:", "message", "1:", "UserWarning:"],
             ["ERROR:", "jobs:", "message", "1:", "exception"],

@@ -28,7 +28,9 @@ _WAITING_MAX = 10_000       # units: a line is one, and one more for each _UNIT 
 _UNIT = 2_048
 _SLOW_FROM = 1_000          # waiting units, from which on each costs its sender _SLOW_S
 _SLOW_S = 0.0005
-_TRACEBACK = "Traceback (most recent call last):"
+_HEADINGS = ("Traceback (most recent call last):",
+             "The above exception was the direct cause of the following exception:",
+             "During handling of the above exception, another exception occurred:")
 
 _Waiting = tuple[logging.LogRecord, list[str] | None, int]      # Logged.files, and its units
 
@@ -154,10 +156,16 @@ def _handle_forwarded(record: logging.LogRecord, files: list[str]) -> None:
 
 
 def _indented(text: str, trace: str) -> str:
-    """Join the two. Only the first line, and the heading of a traceback, begin at the margin."""
+    """Join the two, and indent the further lines that are not the structure of a traceback."""
     first, *rest = f"{text}\n{trace}".splitlines()
-    return "\n".join([first, *(line if line.startswith(" ") or line == _TRACEBACK else f"  {line}"
-                               for line in rest)])
+    return "\n".join([first, *(line if _is_structure(line) else f"  {line}" for line in rest)])
+
+
+def _is_structure(line: str) -> bool:
+    path = line.partition(":")[0]
+    name = path.rpartition(".")[2]      # of an exception's class, unlike `mail` and `WARNING`
+    return line[:1] in " " or line in _HEADINGS or (
+        " " not in path and name.isidentifier() and name.lower() != name != name.upper())
 
 
 def _outcome(job: Job) -> str:
