@@ -13,12 +13,14 @@ from raftnet.input.quoting import shown
 
 if TYPE_CHECKING:
     from datetime import tzinfo
+    Zone = str | tzinfo
 
 UTC = "UTC"
 EVERY_S_MAX = 1_000_000_000
 _RULE_CHARACTERS_MAX = 255
 _SHORTHANDS = {"@hourly": "0 * * * *", "@daily": "0 0 * * *", "@weekly": "0 0 * * 0",
-               "@monthly": "0 0 1 * *", "@yearly": "0 0 1 1 *"}
+               "@monthly": "0 0 1 * *", "@yearly": "0 0 1 1 *",
+               "@midnight": "0 0 * * *", "@annually": "0 0 1 1 *"}
 _MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
 _WEEKDAYS = ("sun", "mon", "tue", "wed", "thu", "fri", "sat")
 _MONTH_DAYS = (31, 29, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31)
@@ -50,7 +52,7 @@ class Cron(NamedTuple):
     real_time: bool         # the hour field starts with *, so clock changes get no special care
 
 
-def checked_rule(every_s: float | None, cron: str | None, zone: str | None) -> tuple[str, str]:
+def checked_rule(every_s: float | None, cron: str | None, zone: "Zone | None") -> tuple[str, str]:
     """Return the texts of rule and zone that are stored for these arguments of a user."""
     if (every_s is None) == (cron is None):
         raise MalformedError("a schedule needs either an interval (every) or a cron rule: specify "
@@ -91,7 +93,8 @@ def load_zone(name: str) -> "tzinfo | None":
 
 
 def _checked_zone(zone: object) -> str:
-    if zone in (None, UTC, "utc"):
+    zone = getattr(zone, "key", None) or zone       # the name of a ZoneInfo
+    if zone in (None, UTC, "utc") or zone == load_zone(UTC):
         return UTC
     # A machine without any zone data cannot tell, and leaves the decision to the leader.
     if (isinstance(zone, str) and re.fullmatch(_ZONE_NAME, zone)

@@ -3,7 +3,7 @@
 import random
 import sys
 import unittest
-from datetime import UTC
+from datetime import UTC, timedelta, timezone
 from unittest import mock
 
 from raftnet.errors import MalformedError
@@ -27,6 +27,7 @@ class TestRules(unittest.TestCase):
         for every_s, stored in ((1, "every 1s"), (60.0, "every 60s"), (1.1 * 3600, "every 3960s")):
             self.assertEqual(checked_rule(every_s, None, None), (stored, "UTC"))
         for cron, stored in ((" 0\t0  *\u00a0* *\r\n", DAILY), ("@Daily", DAILY),
+                             ("@midnight", DAILY), ("@annually", "0 0 1 1 *"),
                              ("@weekly", "0 0 * * 0"), ("05 4 * JAN Sun", "05 4 * JAN Sun")):
             self.assertEqual(checked_rule(None, cron, "utc"), (stored, "UTC"))
 
@@ -79,6 +80,13 @@ class TestRules(unittest.TestCase):
             self.assertEqual(checked_rule(None, DAILY, zone), (DAILY, zone))
         for zone in ("Mars/Olympus", "Europe", "Europe/Berlin/Mitte"):
             self.assert_refused(f"unknown time zone '{zone}'", cron=DAILY, zone=zone)
+
+    @needs_zones
+    def test_zone_objects(self):
+        for name in ("Europe/Berlin", "UTC"):       # a ZoneInfo, and datetime.UTC
+            self.assertEqual(checked_rule(None, DAILY, load_zone(name)), (DAILY, name))
+        fixed = timezone(timedelta(hours=1), "CET")     # unlike that zone, it has no summer time
+        self.assert_refused("use a name", cron=DAILY, zone=fixed)
 
     def test_without_zone_data_utc_works_and_the_leader_decides(self):
         with mock.patch.dict(sys.modules, zoneinfo=None):

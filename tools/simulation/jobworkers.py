@@ -2,6 +2,7 @@
 
 from typing import Any
 
+from raftnet.client.core.session import Refusal
 from raftnet.wire import commands, jobs, kvcommands, queuecommands, schedules, topics
 from raftnet.wire.commands import Status
 from raftnet.wire.operations import Operation
@@ -59,6 +60,10 @@ class JobWorker(SimulatedWorker):
         for piece in pieces:
             self._submit(piece)
         self._send()
+
+    def _session_ended(self, refusal: Refusal) -> None:
+        self._expect(ZONE in refusal.text, refusal)     # this leader lacks the zone
+        self._unanswered.clear()
 
     def _learn_from(self, command: bytes, status: int, payload: bytes) -> None:
         if command[0] == Operation.SCHEDULE and status != Status.UNKNOWN:

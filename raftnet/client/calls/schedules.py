@@ -1,6 +1,6 @@
 """Schedules: setting, removing and listing them."""
 
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from raftnet.client.calls.queues import read_changed
 from raftnet.client.calls.steps import Command, Steps
@@ -12,8 +12,12 @@ from raftnet.client.values.checks import (
     message_data,
     short_name,
 )
+from raftnet.client.values.options import Tag
 from raftnet.client.values.times import Time, to_seconds
 from raftnet.wire import schedules
+
+if TYPE_CHECKING:
+    from raftnet.input.timetable import Zone
 
 
 class _Fields(NamedTuple):
@@ -36,7 +40,7 @@ class Schedule(_Fields):
 
 
 def schedule(queue: bytes, name: str, message: str | bytes, every_s: Time | None, cron: str | None,
-             zone: str | None, group: str | bytes | None, priority: int,
+             zone: "Zone | None", group: Tag | None, priority: int,
              ttl_s: Time) -> Command[bool]:
     """Add or replace a schedule, and return whether that changed anything."""
     from raftnet.input.timetable import checked_rule  # slow to load, seldom needed

@@ -38,7 +38,8 @@ _PAUSE_PART = 4             # a pause is the length of the outage so far, divide
 STAY_S = 0.25               # a node without a leader for this long may itself be cut off
 DIALS_MAX = 10              # in DIAL_SPAN_S
 DIAL_SPAN_S = 1.0
-_ADVISING = ErrorCode.UNAUTHENTICATED, ErrorCode.FORBIDDEN, ErrorCode.MOVED     # in their texts
+_ADVISING = (ErrorCode.UNAUTHENTICATED, ErrorCode.FORBIDDEN, ErrorCode.MOVED,   # in their texts
+             ErrorCode.BAD_REQUEST)
 _MEANING = {int(code): text for code, text in ERROR_MEANING.items()}
 
 

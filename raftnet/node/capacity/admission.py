@@ -11,6 +11,8 @@ that size, and asks nobody (`Gateway.spare_bytes`).
 
 Only a scan of all names could tell the size of a parcel. So a PACK is never refused: the leader
 lowers its limit to what fits, and applying it compares the size with that.
+
+Zone data differs between machines, so a schedule's zone is checked here too, and not when applying.
 """
 
 from collections import deque
@@ -26,6 +28,7 @@ from raftnet.node.state import NodeState
 from raftnet.wire import moves
 from raftnet.wire.operations import RELIEVING
 from raftnet.wire.requests import NO_SESSION, REQUEST, REQUEST_HEAD_BYTES
+from raftnet.wire.text.describevalues import describe_name
 
 _MEASURE_MS = 10            # between two measurements for requests
 _WAIT_MS_MAX = 2_000        # without progress; then BUSY
@@ -122,6 +125,9 @@ class Admission:
             self._since_ms.setdefault(_key_of(waiter), self._state.now_ms)
             self._let_wait(waiter, body)
             return None
+        if growth.zones and (text := self._why_unknown_zone(growth.zones, body)):
+            self._gateway.refuse(waiter.client, waiter.request_id, ErrorCode.BAD_REQUEST, text)
+            return None
         if growth.parcel_limit and (lowered := self._with_lower_limit(body)) != body:
             self._gateway.request(waiter.client, waiter.request_id, lowered)
             return None
@@ -132,6 +138,18 @@ class Admission:
             self._linking.append((waiter, max(growth.links - self._links, 1)))
             self._links += self._linking[-1][1]
         return growth.others
+
+    def _why_unknown_zone(self, zones: list[bytes], body: bytes) -> str:
+        """Return the error for the first zone that this node lacks, or "". If another shard owns
+        the request, its leader decides."""
+        find, shards = self._state.calendar.zone, self._state.machine.shards
+        unknown = next((zone for zone in zones if not find(zone.decode(errors="replace"))), None)
+        if unknown is None or shards.number and shards.moved_reply(body):
+            return ""
+        return f"the leader does not know the time zone {describe_name(unknown)}: " + (
+            "use a name from the IANA database, such as America/New_York, or update tzdata on "
+            "every node" if find("Europe/London")
+            else "it has no time zone data; install tzdata on every node, or use UTC")
 
     def _with_lower_limit(self, body: bytes) -> bytes:
         """Return a request with a PACK whose parcel fits on every voter."""

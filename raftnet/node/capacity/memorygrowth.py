@@ -80,6 +80,7 @@ class Growth:
         self.largest = 0                    # the size of the largest command that brings any
         self.parcel_limit = 0               # of a PACK
         self.targets: dict[bytes, Queue] = {}       # the queues that get messages
+        self.zones: list[bytes] = []        # of the cron schedules that are set
 
     def is_exchange(self) -> bool:
         """Return whether the commands remove about as much data as they bring."""
@@ -329,6 +330,8 @@ class Growth:
         if wanted.rule:
             self._bring(command, len(wanted.message) + _ITEM_BYTES,
                         2 * len(command) + RECORD_BYTES)
+            if not wanted.rule.startswith(b"every "):
+                self.zones.append(wanted.zone)
         if before is not None:
             self.taken += len(before.message) + _ITEM_BYTES
             self._freed += 2 * len(before.message) + RECORD_BYTES

@@ -35,9 +35,10 @@ _QUICK = frozenset((int(Operation.ENQUEUE), *SIMPLE))
 UNLIMITED_BYTES = 1 << 62
 # No byte of a request takes more memory: an empty message with tags, for a hundred subscribers.
 _GROWTH_FACTOR = 20_000
-# The gate must see these: the estimates of later requests depend on them, and it limits a PACK.
-_ALWAYS_WEIGHED = select(lambda row: row.is_list
-                         or row.memory in (Memory.LINKS, Memory.CONFIGURES, Memory.PACKS))
+# The gate must see these: the estimates of later requests depend on them, it limits a PACK, and it
+# checks the zone of a schedule.
+_ALWAYS_WEIGHED = select(lambda row: row.is_list or row.memory in (
+    Memory.LINKS, Memory.CONFIGURES, Memory.PACKS, Memory.PLANS))
 
 # (client, request id, kind, body): a frame to send
 Answer = tuple[object, int, int, bytes]

@@ -8,6 +8,7 @@ from unittest import mock
 from raftnet.config import Config, MemoryConfig
 from raftnet.errors import ErrorCode
 from raftnet.input.timetable import load_zone
+from raftnet.node.capacity.admission import Admission
 from raftnet.node.schedules import ticker
 from raftnet.report import why
 from raftnet.report.clusterview import Look
@@ -209,7 +210,53 @@ class TestTicks(TickerCase):
         self.assertEqual(self.ticks(), [])
 
 
+class TestUnknownZones(TickerCase):
+    SESSION = b"s" * 16
+
+    def command(self, zone, rule=b"0 6 * * *"):
+        return schedules.encode_schedule(Schedule(b"q", b"s", rule, zone))
+
+    def refusal(self, *pieces, session=SESSION):
+        kind, body = self.request(*pieces, session=session)
+        code, _, text = requests.decode_error(body)
+        self.assertEqual((kind, code), (Kind.ERROR, ErrorCode.BAD_REQUEST))
+        return text
+
+    def test_the_whole_request_is_refused_and_its_sequence_number_stays_free(self):
+        self.calendar.zones["Europe/London"] = UTC
+        wrong, enqueue = self.command(b"No/Zone"), commands.encode_enqueue(b"q", [b"1"])
+        self.execute(commands.encode_execute([commands.encode_size(b"q")]))     # measures memory
+        for pieces in ([wrong], [enqueue, wrong], [commands.encode_execute([enqueue, wrong])]):
+            for session in (self.SESSION, requests.NO_SESSION):
+                self.assertIn("zone No/Zone: use a name", self.refusal(*pieces, session=session))
+        self.assertEqual((self.ticks(), self.leader.state.machine.executor.schedules.by_key),
+                         ([], {}))
+        _, body = self.request(self.command(b"Europe/London"), session=self.SESSION)
+        self.assertEqual(requests.decode_reply(body).results, [(Status.OK, b"")])
+
+    def test_a_leader_without_zone_data_says_so(self):
+        for zone in (b"Asia/Tokyo", b"", b"\xff\x1b[2J"):
+            text = self.refusal(self.command(zone))
+            self.assertIn("no time zone data; install tzdata", text)
+            self.assertTrue(text.isprintable())
+
+    def test_an_interval_and_a_removal_need_no_zone(self):
+        self.assertEqual(self.execute(self.command(b"", b"every 5s"), self.command(b"No/Z", b"")),
+                         [(Status.OK, b"")] * 2)
+
+    def test_a_retry_of_an_executed_request_gets_its_reply(self):
+        self.calendar.zones["Some/Zone"] = UTC
+        first = self.request(self.command(b"Some/Zone"), session=self.SESSION)
+        del self.calendar.zones["Some/Zone"]
+        self.assertEqual(self.request(self.command(b"Some/Zone"), session=self.SESSION), first)
+
+
 class TestStuckSchedules(TickerCase):
+    def setUp(self):
+        super().setUp()
+        # An earlier leader has accepted the zones.
+        self.enterContext(mock.patch.object(Admission, "_why_unknown_zone", return_value=""))
+
     def test_a_full_queue_keeps_the_tick_due(self):
         self.execute(queuecommands.encode_configure(b"q", {Setting.MESSAGES_MAX: 1}))
         self.schedule(b"0 * * * *")
