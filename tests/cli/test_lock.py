@@ -109,6 +109,27 @@ class Running(unittest.TestCase):
                          (7, os.fsencode("|".join([*words, "inputextra"])), b"oops\n"))
         self.assertIsNone(self.client.kv_get(self.name))
 
+    def test_the_command_gets_the_original_environment(self):
+        for locale in ({}, {"LC_CTYPE": "C"}, {"LC_CTYPE": "C.UTF-8"}):
+            with self.subTest(locale), forks.none():
+                given = {"PATH": os.defpath, "ODD": "\udcff=\n"} | locale | {
+                    name: value for name, value in os.environ.items() if name.startswith("PYTHON")}
+                _, out, _ = self.finish(self.start(self.line("env", "-0"), env=given))
+                found = dict(each.split("=", 1) for each in os.fsdecode(out).split("\0")[:-1])
+                del found["RAFTNET_LOCK_NUMBER"]
+                self.assertEqual(found, given)
+
+    def test_without_proc_only_a_locale_that_python_has_set_is_removed(self):
+        locale = {"LC_CTYPE": "UTF-8"}
+        for utf8_mode, given, expected in ((1, locale, {}), (0, locale, locale),
+                                           (1, locale | {"PYTHONUTF8": "1"}, None)):
+            with (mock.patch.dict(os.environ, given, clear=True),
+                  mock.patch.object(watchdog, "open", side_effect=FileNotFoundError, create=True),
+                  mock.patch.object(watchdog, "sys", version_info=(3, 11)) as system):
+                system.flags.utf8_mode = utf8_mode
+                self.assertEqual(watchdog.original_environment(),
+                                 given if expected is None else expected)
+
     def test_exit_statuses(self):
         for command, status, text in ((["sh", "-c", "kill -KILL $$"], 137, rb""),
                                       (["./missing"], 127, rb".*'./missing': No such file.*\n"),

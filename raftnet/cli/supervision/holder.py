@@ -64,7 +64,8 @@ class Holder:
     def run(self, words: list[str]) -> Outcome:
         """Run the command while the lock is held, and return when it has ended."""
         self._has_started = True
-        environment = dict(os.environ, RAFTNET_LOCK_NUMBER=str(self._lock.number))
+        environment = watchdog.original_environment()
+        environment["RAFTNET_LOCK_NUMBER"] = str(self._lock.number)
         try:
             return (self._run_watched if _IS_POSIX else self._run_directly)(words, environment)
         except OSError as error:

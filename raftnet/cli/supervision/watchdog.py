@@ -52,6 +52,24 @@ def _clock() -> float:
     return time.monotonic() if boot_time is None else time.clock_gettime(boot_time)
 
 
+def original_environment() -> dict[str, str]:
+    """Return the environment without the LC_CTYPE that Python sets in the C locale (PEP 538)."""
+    environment = dict(os.environ)
+    if environment.get("LC_CTYPE") not in ("C.UTF-8", "C.utf8", "UTF-8"):
+        return environment
+    try:
+        with open("/proc/self/environ", "rb") as file:
+            given = [each for each in file.read().split(b"\0") if each.startswith(b"LC_CTYPE=")]
+    except OSError:
+        # The old value is lost. Before Python 3.15, UTF-8 mode shows that it meant the C locale.
+        if (not sys.flags.utf8_mode or sys.version_info >= (3, 15)
+                or environment.keys() & {"PYTHONUTF8", "LC_ALL"}):
+            return environment
+        given = []
+    del environment["LC_CTYPE"]
+    return environment | dict(os.fsdecode(each).split("=", 1) for each in given[:1])
+
+
 def send(channel: socket.socket, message: object) -> None:
     """Send a message to the other process, unless it has ended."""
     with contextlib.suppress(OSError):
@@ -138,6 +156,7 @@ def main(channel: socket.socket) -> None:
     try:
         if _clock() < expiry - TERM_SHARE * ttl_s:
             command = subprocess.Popen([word.encode("latin-1") for word in words], close_fds=False,
+                                       env=original_environment(),
                                        preexec_fn=_prepare_command)     # noqa: PLW1509
             pid = command.pid
     except OSError as error:
