@@ -80,6 +80,9 @@ class Counts(NamedTuple):
     leased: int = 0
     behind: int = 0
 
+    def __bool__(self) -> bool:
+        return any(self)
+
     def of(self, states: int) -> int:
         """Return the number of messages in these states."""
         return sum(count for state, count in zip(State, self, strict=True) if state & states)
