@@ -3,6 +3,9 @@
 Rules: a message is written byte for byte as it was enqueued, so no encoding can fail; every line is
 written at once, so that a pipe sees it, and past all buffers, so that what failed is not written
 later. Status tables are in report/statusview.py.
+
+Any client can put control characters into a name, so all results are escaped here if stdout is a
+terminal. Only `write` and `bodies` pass their bytes on unchanged.
 """
 
 import contextlib
@@ -13,7 +16,7 @@ from collections.abc import Callable, Sequence
 from typing import BinaryIO, TextIO
 
 from raftnet import CLIENT_NAME
-from raftnet.cli.terminal.text import columns, one_line
+from raftnet.cli.terminal.text import columns, harmless_lines, one_line
 from raftnet.client.values.messages import Message
 from raftnet.input.redaction import hide_tokens
 from raftnet.report.jsonforms import message_object, printable
@@ -50,7 +53,12 @@ class Output:
 
     def lines(self, texts: list[str | bytes]) -> None:
         """Lines of result, written at once."""
-        data = [text if isinstance(text, bytes) else _as_bytes(text) for text in texts]
+        if self.stdout.isatty():
+            texts = list(map(_escaped, texts))
+        self.bodies(list(map(_as_bytes, texts)))
+
+    def bodies(self, data: list[bytes]) -> None:
+        """Print the messages or values that the user asked for, each followed by a line feed."""
         self.write(b"".join(line + b"\n" for line in data))
 
     def write(self, data: bytes) -> None:
@@ -71,19 +79,14 @@ class Output:
     def rows(self, rows: list[tuple[str | bytes, ...]]) -> None:
         """Lines of cells: with tabs between them for programs, in columns for people."""
         if self.readable and rows:
-            self.lines(columns([tuple(cell if isinstance(cell, str) else
-                                      cell.decode("utf-8", "surrogateescape") for cell in row)
+            self.lines(columns([tuple(one_line(printable(_as_bytes(cell))) for cell in row)
                                 for row in rows]))
         else:
-            self.lines([b"\t".join([cell if isinstance(cell, bytes) else _as_bytes(cell)
-                                    for cell in row]) for row in rows])
+            self.lines([b"\t".join(map(_as_bytes, row)) for row in rows])
 
     def table(self, titles: tuple[str, ...], rows: Sequence[tuple[str, ...]]) -> None:
-        """Print rows. A terminal also gets any titles, and control characters are escaped there."""
-        if self.readable and rows:
-            rows = [tuple(one_line(printable(_as_bytes(cell))) for cell in row)
-                    for row in (titles, *rows) if row]
-        self.rows(rows)
+        """Print rows. A terminal also gets any titles."""
+        self.rows([titles, *rows] if titles and rows and self.readable else rows)
 
     def changed(self, changed: bool, otherwise: str = "") -> None:
         """Report whether a command changed anything. `otherwise` explains why it did not."""
@@ -94,7 +97,14 @@ class Output:
 
     def document(self, value: object) -> None:
         """One JSON document, on one line."""
-        self.line(json.dumps(value, ensure_ascii=False))
+        self.line(self.json_text(value))
+
+    def json_text(self, value: object) -> str:
+        """Return a value as JSON. A terminal gets JSON's own escapes, so it stays valid."""
+        text = json.dumps(value, ensure_ascii=False)
+        if text.isprintable() or not self.stdout.isatty():
+            return text
+        return "".join(c if c.isprintable() else json.dumps(c)[1:-1] for c in text)
 
     def json_list(self, before: str = "", after: str = "") -> "JsonList":
         """A list that is written while it grows, within a document."""
@@ -163,11 +173,17 @@ class Output:
         if self.as_json:
             self.document([message_object(message) for message in messages])
         else:
-            self.lines([message.data for message in messages])
+            self.bodies([message.data for message in messages])
 
 
-def _as_bytes(text: str) -> bytes:
-    return text.encode("utf-8", "surrogateescape")
+def _escaped(text: str | bytes) -> str:
+    """Return a result for a terminal. A text may have several lines, but bytes are one."""
+    data = text.replace(b"\n", b"\\n") if isinstance(text, bytes) else _as_bytes(text)
+    return harmless_lines(printable(data))
+
+
+def _as_bytes(text: str | bytes) -> bytes:
+    return text if isinstance(text, bytes) else text.encode("utf-8", "surrogateescape")
 
 
 class JsonList:
@@ -182,7 +198,7 @@ class JsonList:
     def add(self, values: list[dict]) -> None:
         """Some more items."""
         if values:
-            text = json.dumps(values, ensure_ascii=False)[1:-1]
+            text = self._output.json_text(values)[1:-1]
             self._output.write(_as_bytes(self._next + text))
             self._next = ", "
 

@@ -10,8 +10,9 @@ import unittest
 from unittest import mock
 
 from raftnet.cli.editing import completion
-from raftnet.client import Job
+from raftnet.client import Client, Job
 from raftnet.client.core.endpoint import endpoint_of
+from raftnet.errors import NoAnswerError
 from raftnet.input.timetable import checked_rule, load_zone
 from raftnet.wire import schedules
 from tests.cli.commandlines import CommandLineCase
@@ -244,6 +245,31 @@ class Mistakes(JobsCase):
                 self.assertTrue(shown.replace("\n", "").replace("\t", "").isprintable(), shown)
         self.assertEqual(self.out("result", "1"), f"{HOSTILE}\n")
         self.assertIn("result_base64", self.document("result", "1"))
+
+
+class Deleting(JobsCase):
+    def setUp(self):
+        super().setUp()
+        self.run_in_process("configure -q a --ttl 1", "subscribe -q a news", "subscribe -q b a",
+                            "subscribe -q ab other", "schedule -q a nightly x --every 1d")
+
+    def test_it_names_the_subscriptions_and_schedules_that_remain(self):
+        status, out, err = self.run_words("delete", "-q", "a", "--json")
+        self.assertEqual((status, json.loads(out)), (0, {"deleted": True}))
+        self.assertRegex(err, r"\A.* subscribes to 'news', so .*`unsubscribe`\n"
+                              r".* schedules 'nightly', so .*`unschedule`\n"
+                              r".* subscribers 'b', so .*\n\Z")
+        self.assertIn("subscribes to 'news'", self.run_in_process("delete -q a")[1])
+
+    def test_a_subscriber_without_settings_gets_the_note_too(self):
+        self.run_in_process(*(f"subscribe -q ab t{number}" for number in range(11)))
+        self.assert_one_line(3, "'t7' and 2 more", "delete", "-q", "ab")
+
+    def test_there_is_no_note_if_nothing_remains_or_the_listing_fails(self):
+        self.out("configure", "-q", "c", "--ttl", "1")
+        self.assertEqual(self.out("delete", "-q", "c"), "")
+        with mock.patch.object(Client, "subscriptions", side_effect=NoAnswerError("down", True)):
+            self.assertEqual(self.out("delete", "-q", "a"), "")
 
 
 class Completion(JobsCase):

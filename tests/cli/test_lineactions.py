@@ -38,9 +38,20 @@ class LinesTest(CommandLineCase):
     def test_refusals_come_in_their_order_over_many_frames(self):
         self.run_words("configure", "-q", "G", "--max-bytes", "9000")
         lines = [b"x" * 9_001 if number % 700 == 0 else b"" for number in range(1, 3_501)]
-        status, out, err = self.enqueue(*lines, b"")
+        status, out, (note, *err) = self.enqueue(*lines, b"")
         self.assertEqual((status, len(out)), (1, 3_495))
+        self.assertIn("line 1 is blank", note)
         self.assertEqual([line.split()[2] for line in err], ["700", "1400", "2100", "2800", "3500"])
+
+    def test_blank_lines_are_enqueued_with_one_note(self):
+        for blank in (b"", b" \t", b"\r"):
+            with self.subTest(blank):
+                status, _, (note,) = self.enqueue(b"a", blank, b"b", blank, b"", queue=repr(blank))
+                self.assertEqual((status, self.cluster.messages(repr(blank).encode())),
+                                 (0, [b"a", blank, b"b", blank]))
+                self.assertIn("line 2 is blank", note)
+        self.assertEqual(self.enqueue(b"a", b" b", b"")[2], [])
+        self.assertEqual(self.run_words("enqueue", "--raw", "-", given=b"a\n\n")[2], "")
 
     def test_a_line_too_long_hides_no_other(self):
         for lines, ids, numbers in (((b"a", LONG, b"b"), 2, [2]), ((LONG,), 0, [1]),

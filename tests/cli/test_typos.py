@@ -117,7 +117,8 @@ class SlipsTest(CommandLineCase):
         text = "a\nwörld\n\nlast\n"
         for data in (text.replace("\n", "\r\n").encode("utf-8-sig"),
                      text.replace("\n", "\r\n").encode("utf-16"), text.encode()[:-1]):
-            said = self.run_words("enqueue", "-", given=data)[2].splitlines()
+            *said, blank = self.run_words("enqueue", "-", given=data)[2].splitlines()
+            self.assertIn("line 3 is blank", blank)
             self.assertEqual(self.run_words("dequeue", "-n", "all")[1], text)
             self.assertEqual(len(said), b"\r" in data)
         data = b"\xef\xbb\xbfa\r\nb\r"

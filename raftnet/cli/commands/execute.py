@@ -90,7 +90,7 @@ def execute(client: Client, arguments: argparse.Namespace, output: Output) -> in
     if output.as_json:
         output.document(found)
     else:
-        output.lines([json.dumps(outcome, ensure_ascii=False) for outcome in found])
+        output.lines(list(map(output.json_text, found)))
     return DONE
 
 

@@ -191,7 +191,7 @@ def tell_taken(client: Client, pieces: Iterator[list], arguments: argparse.Names
             if output.as_json:
                 listed.add([as_object(message) for message in messages])
             else:
-                output.lines([as_line(message) for message in messages])
+                output.bodies([as_line(message) for message in messages])
             output.printed_token = client.resume_token
             told += len(messages)
             asked_with = output.resumed_with

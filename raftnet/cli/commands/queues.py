@@ -1,6 +1,7 @@
 """The commands about whole queues: their contents, settings and dead letters."""
 
 import argparse
+import contextlib
 
 from raftnet.cli import arguments as kinds
 from raftnet.cli.commands import (QUEUE, Argument, Commands, Section, argument, listing,
@@ -16,7 +17,7 @@ from raftnet.client.values.receipts import format_receipt
 from raftnet.client.values.settings import NAMES, WORDS, setting_value
 from raftnet.client.values.units import seconds_text
 from raftnet.config import MachineConfig
-from raftnet.errors import MalformedError
+from raftnet.errors import MalformedError, RaftnetError
 from raftnet.report.jsonforms import (default_dead_letter, description_object, inspected_object,
                                       lease_object, listed_object, settings_object)
 from raftnet.report.textrows import Row, description_rows, setting_rows, settings_for_scripts
@@ -24,6 +25,7 @@ from raftnet.wire.queuecommands import Setting
 
 COMMANDS = Commands()
 _SHOWN_MAX = MachineConfig().shown_count_max
+_NAMED_MAX = 10     # names in one note
 # The options of `configure`, by the names that Queue.configure has for them.
 SETTING_OPTIONS = {name: name.replace("_", "-") for name in NAMES}
 _ZERO_MEANS = {"delivery-limit": "unlimited", "ttl": "never expire", "max-messages": "unlimited",
@@ -152,7 +154,7 @@ def inspect(client: Client, arguments: argparse.Namespace, output: Output) -> in
         output.document([inspected_object(message, now_ms) for message in found])
     else:
         for message in found:
-            output.lines(inspected_lines(message, now_ms, arguments.sent, output.readable))
+            output.lines(inspected_lines(message, now_ms, arguments.sent))
     say_dead_letters(client, arguments, output)
     return DONE if found else NOTHING_THERE
 
@@ -262,14 +264,33 @@ def purge(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     "delete", (Section.QUEUES, 9, "delete an empty queue"),
     "Delete an empty queue and its settings. Exits with status 1 if the queue contains messages or "
     "has waiting consumers, and with status 3 if it does not exist. Subscriptions and schedules "
-    "are kept.", _QUEUE_NEEDED, resume_option(),
+    "are kept, and the command names them on stderr.", _QUEUE_NEEDED, resume_option(),
     examples=("delete -q jobs",))
 def delete(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Forget an empty queue."""
     found = client.queue(arguments.queue).delete()
     if output.as_json:
         output.document({"deleted": found})
+    with contextlib.suppress(RaftnetError):     # the queue is deleted, even if the listings fail
+        _say_what_remains(client, arguments.queue, output)
     return DONE if found else NOTHING_THERE
+
+
+def _say_what_remains(client: Client, name: str, output: Output) -> None:
+    """Name the subscriptions and schedules of a deleted queue."""
+    def say(what: str, names: list[str], advice: str) -> None:
+        if names:
+            more = f" and {len(names) - _NAMED_MAX} more" if len(names) > _NAMED_MAX else ""
+            output.say(f"queue {name!r} still {what} {', '.join(map(repr, names[:_NAMED_MAX]))}"
+                       f"{more}, so {advice}")
+
+    refills = "new messages will create it again, with default settings; to stop that, use"
+    say("subscribes to", [topic for topic, _ in client.subscriptions(queue=name)],
+        f"{refills} `unsubscribe`")
+    say("has the schedules", [each.name for each in client.schedules(name)],
+        f"{refills} `unschedule`")
+    say("has the subscribers", [queue for _, queue in client.subscriptions(name)],
+        "it remains a topic; to remove them, use `unsubscribe`")
 
 
 @COMMANDS.add(

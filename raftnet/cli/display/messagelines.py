@@ -13,14 +13,11 @@ from raftnet.wire.text.describevalues import describe_name, readable_duration
 Duration = Callable[[int], str]     # formats milliseconds
 
 
-def inspected_lines(message: Inspected, now_ms: int, with_sent: bool,
-                    readable: bool) -> list[str | bytes]:
-    """Return the lines of a plain `inspect`, which prints the body byte for byte."""
+def inspected_lines(message: Inspected, now_ms: int, with_sent: bool) -> list[str | bytes]:
+    """Return the lines of a plain `inspect`, which a pipe gets byte for byte."""
     cells = [str(message.id), *_details(message, now_ms, with_sent, _seconds)]
     first = b"\t".join([*(cell.encode() for cell in cells), *_origin_and_body(message)])
-    events = [_event_line(event, now_ms, _seconds) for event in message.history]
-    # A reason may quote whatever a job has received.
-    return [first, *map(_escaped, events)] if readable else [first, *events]
+    return [first, *(_event_line(event, now_ms, _seconds) for event in message.history)]
 
 
 def listed_lines(message: Listed, state: str, now_ms: int, with_sent: bool,

@@ -6,7 +6,6 @@ answer, the last line shows the command that fetches its messages.
 """
 
 import argparse
-import json
 from collections.abc import Callable
 from typing import TypeVar
 
@@ -117,10 +116,10 @@ class Following:
 
     def _write(self, messages: list[Message]) -> None:
         if self._output.as_json:
-            self._output.lines([json.dumps(message_object(message), ensure_ascii=False)
+            self._output.lines([self._output.json_text(message_object(message))
                                 for message in messages])
         elif messages:
-            self._output.lines([message.data for message in messages])
+            self._output.bodies([message.data for message in messages])
         self._taken += len(messages)
         if self._left is not None:
             self._left -= len(messages)

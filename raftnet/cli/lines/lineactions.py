@@ -53,6 +53,7 @@ class _Lines:
         self._earlier = place               # lines whose outcome another command left open
         self._nobody_knows = False          # it stays open
         self._read = 0                      # lines that stdin gave
+        self._notes_blank = not arguments.raw   # until the first blank line
         self._ended = False                 # it gave all
         self._known = place.line - 1        # up to this line the outcome is known
         self._refused = 0                   # lines among these, from `_begin` on
@@ -155,6 +156,11 @@ class _Lines:
                 self._check = crc32(line, self._check ^ 1)
                 if self._read >= self._begin:
                     self._checks.append(self._check)
+                    if self._notes_blank and (not line or line.isspace()):
+                        self._notes_blank = False
+                        self._output.say(f"line {self._read} is blank, and blank lines become "
+                                         "messages too; to skip them, filter the input with "
+                                         "grep '[^[:space:]]'")
             yield line
 
     def _pass_over(self, number: int) -> None:
