@@ -129,6 +129,22 @@ class OptionsTest(unittest.TestCase):
         list(self.queue.enqueue_stream(messages(), delay_s=DUE))
         self.assertEqual(self.delays_s(), [200, 300])
 
+    def test_a_call_is_resumed_later_with_the_same_datetime_only(self):
+        for passed_s in (100, 400):
+            for number, call in enumerate(self.calls_with_a_delay()):
+                self.wall_clock.return_value = NOW.timestamp()
+                with Client([self.node.address]) as first:
+                    result = call(first, DUE)
+                    session, sequence, checksum = first.resume_token.split(":")
+                    first.keep_replies()
+                resume = bytes.fromhex(session), int(sequence), int(checksum, 16)
+                self.wall_clock.return_value += passed_s
+                with self.subTest(number), Client([self.node.address], resume=resume) as again:
+                    with self.assertRaisesRegex(MalformedError, "a different request"):
+                        call(again, DUE + timedelta(seconds=1))
+                    self.assertEqual(call(again, DUE.astimezone(UTC)), result)
+        self.assertEqual((self.delays_s(), self.queue.size().messages), ([300] * 14, 0))
+
     # --- JSON in bulk
 
     def test_the_advised_json_works(self):

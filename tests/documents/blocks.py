@@ -33,6 +33,7 @@ class Block(NamedTuple):
     heading: str
     language: str
     text: str
+    line: int = 0               # of the first line of the text, from 1
 
     def __str__(self) -> str:
         return f"{self.page}, {self.heading}: {self.text.partition(chr(10))[0]}"
@@ -59,12 +60,14 @@ def read(page: str, root: str = ROOT) -> list[Block]:
 
 def blocks(page: str, text: str) -> list[Block]:
     """In their order."""
-    found, heading = [], ""
+    found, heading, line = [], "", 1
     parts = re.split(r"^( *)```(.*)\n((?:.*\n)*?)\1```$", text, flags=re.MULTILINE)
     for prose, language, block in zip(parts[::4], parts[2::4], parts[3::4]):
         headings = re.findall(r"^#+ (.+)$", prose, re.MULTILINE)
         heading = headings[-1] if headings else heading
-        found.append(Block(page, heading, language.strip(), textwrap.dedent(block)))
+        line += prose.count("\n") + 1
+        found.append(Block(page, heading, language.strip(), textwrap.dedent(block), line))
+        line += block.count("\n")
     return found
 
 

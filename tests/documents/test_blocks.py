@@ -13,7 +13,7 @@ class Parts(unittest.TestCase):
     def test_blocks(self):
         text = "# A\n```sh\nx\n```\n## B c\n1. d\n\n   ```python\n   if y:\n       z\n   ```\n"
         self.assertEqual(blocks.blocks("p", text), [
-            Block("p", "A", "sh", "x\n"), Block("p", "B c", "python", "if y:\n    z\n")])
+            Block("p", "A", "sh", "x\n", 3), Block("p", "B c", "python", "if y:\n    z\n", 9)])
 
     def test_steps(self):
         block = Block("p", "A", "console", "$ a <<END  # x\n{}\nEND\nout\n$ b \\\n   c\n1\n2\n")

@@ -1,0 +1,68 @@
+"""Check the Python examples of README.md and the manual with mypy, which `.ci/run` installs.
+
+    python3 -m tests.documents.long_types [CHECKER...]      # default: mypy of this Python
+
+Each example becomes a module in which its lines keep their numbers, so errors name the page and the
+line. An example inherits `client`, and the imports of the examples before it on its page.
+`typed_calls.py` is checked too.
+"""
+
+import ast
+import glob
+import re
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+from tests.documents import blocks
+from tools.processes import ROOT
+
+# The only packages that may be missing. `shop` is the reader's Django project.
+THIRD_PARTY = ("boto3", "celery", "django", "httpx", "shop")
+_CONFIG = f"""\
+[mypy]
+mypy_path = {ROOT}
+follow_imports = silent
+no_site_packages = True
+check_untyped_defs = True
+warn_unused_ignores = True
+[mypy-{",".join(f"{name}.*" for name in THIRD_PARTY)}]
+ignore_missing_imports = True
+"""
+
+
+def modules_of(page: str) -> list[str]:
+    """Return the source of a module for each Python example of a page."""
+    found, imports = [], ["from raftnet.client import Client"]
+    for block in blocks.read(page):
+        if block.language != blocks.PYTHON:
+            continue
+        statements = ast.parse(block.text, page).body
+        names = {node.id for each in statements for node in ast.walk(each)
+                 if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store)}
+        inherited = [*imports, *([] if "client" in names else ["client = Client()"])]
+        found.append("; ".join(inherited) + "\n" * (block.line - 1) + block.text)
+        imports += [ast.unparse(each) for each in statements
+                    if isinstance(each, ast.Import | ast.ImportFrom)]
+    return found
+
+
+def main(checker: list[str]) -> int:
+    """Print the errors, and return the checker's exit status."""
+    pages = ["README.md", *sorted(glob.glob("raftnet/docs/*.md", root_dir=ROOT))]
+    modules = [(page, source) for page in pages for source in modules_of(page)]
+    calls = "tests/documents/typed_calls.py"
+    modules.append((calls, Path(ROOT, calls).read_text("utf-8")))
+    with tempfile.TemporaryDirectory() as folder:
+        Path(folder, "mypy.ini").write_text(_CONFIG)
+        for number, (_, source) in enumerate(modules):
+            Path(folder, f"example{number}.py").write_text(source, "utf-8")
+        done = subprocess.run([*checker, "."], cwd=folder, check=False, text=True,
+                              stdout=subprocess.PIPE)
+    print(re.sub(r"\S*example(\d+)\.py", lambda name: modules[int(name[1])][0], done.stdout))
+    return done.returncode
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:] or [sys.executable, "-m", "mypy"]))
