@@ -63,6 +63,11 @@ class OptionsTest(unittest.TestCase):
         self.queue.enqueue("later", delay_s=9)
         self.assertEqual(truths(), [False] * 2)
 
+    def test_counts_are_true_with_a_message_in_any_state(self):
+        self.assertFalse(self.queue.inspect(state="all")[1].counts)
+        self.queue.enqueue("later", delay_s=9)
+        self.assertTrue(self.queue.inspect(state="all")[1].counts)
+
     # --- groups and deduplication ids
 
     def test_a_number_or_uuid_equals_its_text(self):
