@@ -36,6 +36,8 @@ class JobWorker(SimulatedWorker):
 
     def __init__(self, cluster: Any, number: int) -> None:
         self._has_begun = False
+        # Only another rule gives a schedule a new version, which a TICK in flight must notice.
+        self._first_rule = b"every 3s" if number % 2 else b"every 2s"
         super().__init__(cluster, number)
 
     def _next(self) -> None:
@@ -46,7 +48,7 @@ class JobWorker(SimulatedWorker):
             *(topics.encode_subscribe(queue, TOPIC) for queue in _SUBSCRIBERS),
             *_OPENINGS[self.cluster.seed % len(_OPENINGS)],
             queuecommands.encode_configure(b"mail", {Setting.RATE_PER_DAY: 3 * _PER_SECOND}),
-            schedules.encode_schedule(self._definition(TOPIC, b"first", b"every 2s")),
+            schedules.encode_schedule(self._definition(TOPIC, b"first", self._first_rule)),
             jobs.encode_send(jobs.Send(b"mail", self._messages(), group=b"g", keep_ms=5_000)),
             jobs.encode_send(jobs.Send(TOPIC, self._messages(), group=b"g")),
             commands.encode_dequeue(b"mail", 1)])
