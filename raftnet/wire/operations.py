@@ -17,8 +17,8 @@ from raftnet.wire.auth import Role
 STATE_VERSION = 5
 # Since this version, stored replies make results smaller, and a shorter window affects stored ids.
 BOUNDED_SINCE = 5
-# Since this version, overflow takes messages that wait behind others, and a changed schedule or
-# rate keeps its timing.
+# Since this version, overflow takes messages that wait behind others, a changed schedule or
+# rate keeps its timing, and a RELEASE can give its share of the rate back.
 STEADY_SINCE = 5
 
 

@@ -36,6 +36,7 @@ from raftnet.wire.fields import (check_end, decode_name, encode_command, encode_
 from raftnet.wire.operations import ROWS, Operation
 
 QUEUE_BACKOFF = 0xFFFF_FFFF_FFFF_FFFF       # delay of a NACK: the one that the queue's settings say
+REFUND = QUEUE_BACKOFF - 1                  # delay of a RELEASE: none, and the rate is given back
 
 
 class Setting(IntEnum):
@@ -141,12 +142,6 @@ def take_with_options(command: bytes, offset: int,
     if not split_messages(command, offset, end, count, end, messages):
         raise MalformedError(f"{operation}: the count or the lengths do not fit")
     return priority, delay_ms, ttl_ms, dedup_ids, messages
-
-
-def enqueue_with_encoder(queue: bytes, priority: int, delay_ms: int,
-                         ttl_ms: int) -> Callable[[bytes], bytes]:
-    """A function that encodes an ENQUEUE_WITH of one message, for very many of them."""
-    return alike_encoder(encode_enqueue_with(queue, [b""], priority, delay_ms, ttl_ms))
 
 
 def alike_encoder(empty: bytes) -> Callable[[bytes], bytes]:

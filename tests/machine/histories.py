@@ -106,7 +106,8 @@ class Work:
                                          choose((b"", b"no")))
 
     def _release(self, _):
-        return queuecommands.encode_release(self._receipts(), self.random.choice((0, 0, 0, 7, 50)))
+        return queuecommands.encode_release(self._receipts(), self.random.choice(
+            (0, queuecommands.REFUND, queuecommands.REFUND, 7, 50)))
 
     def _reject(self, _):
         return queuecommands.encode_reject(self._receipts(), self.random.choice((b"", b"bad")))

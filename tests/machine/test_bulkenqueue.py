@@ -131,7 +131,8 @@ class JoinedTest(MachineCase):
             return self.ask(requests.NO_SESSION, 1, *pieces), perform.call_count
 
     def test_lines_with_options_are_one_command(self):
-        encode = queuecommands.enqueue_with_encoder(b"q", 2, 0, 1_000)
+        encode = queuecommands.alike_encoder(
+            queuecommands.encode_enqueue_with(b"q", [b""], 2, 0, 1_000))
         reply, count = self.performed([encode(b"x" * size) for size in range(100)])
         self.assertEqual(count, 1)
         self.assertEqual([decode_enqueue_with_result(payload) for _, payload in reply.results],
@@ -158,7 +159,8 @@ class EncoderTest(unittest.TestCase):
 
     def test_the_same_bytes(self):
         for queue in (b"q", b"n" * 255):
-            encode = queuecommands.enqueue_with_encoder(queue, 9, 2**40, 7)
+            encode = queuecommands.alike_encoder(
+                queuecommands.encode_enqueue_with(queue, [b""], 9, 2**40, 7))
             for message in (b"", b"\0", bytes(70_000)):
                 self.assertEqual(encode(message),
                                  encode_enqueue_with(queue, [message], 9, 2**40, 7))

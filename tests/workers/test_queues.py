@@ -48,7 +48,25 @@ class SeveralQueues(PoolCase):
         self.client.queue("go").enqueue("")
         self.assertCountEqual([self.next_seen(), self.next_seen()], "ab")
 
-    def test_a_surplus_stays_if_returning_it_would_waste_its_queues_rate(self):
+    def test_a_busy_pool_holds_no_message_of_a_limited_queue_and_wastes_none_of_its_rate(self):
+        limited = self.client.queue("a")
+        limited.configure(rate="1/m")
+        self.start_pool(queues=["jobs", "a"])
+        self.until(lambda: len(self.cluster.waits()) == 2, "the pool waits")
+        self.queue.enqueue("wait")
+        self.next_seen()
+        limited.enqueue_batch(["queue"] * 2)
+        self.until(lambda: limited.size().messages == 2, "the surplus goes back")
+        self.time.let_pass(20)
+        self.client.queue("go").enqueue("")
+        self.assertEqual(self.next_seen(), "a")
+        self.until(lambda: limited.describe().waiting, "the pool waits for the next one")
+        self.time.let_pass(59)      # the interval counts from that job's start
+        self.client.kv_put("time", "passes")
+        self.assertEqual(limited.size().messages, 1)
+
+    def test_a_surplus_stays_if_an_older_cluster_would_waste_its_queues_rate(self):
+        self.cluster.machine.state_version = 4
         self.client.queue("a").configure(rate="1/h")
         self.start_pool(queues=["jobs", "a", "b"])
         self.until(lambda: len(self.cluster.waits()) == 3, "the pool waits")

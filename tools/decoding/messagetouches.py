@@ -201,6 +201,7 @@ def _of_nack(piece: bytes, payload: bytes, message_id: int) -> Iterator[Touch]:
 
 def _of_release(piece: bytes, payload: bytes, message_id: int) -> Iterator[Touch]:
     delay_ms, receipts = queuecommands.decode_release(piece)
+    delay_ms = 0 if delay_ms == queuecommands.REFUND else delay_ms
     yield from _of_receipts(Touch(RELEASED, span_ms=delay_ms), receipts, payload, message_id)
 
 

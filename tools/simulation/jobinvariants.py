@@ -57,6 +57,7 @@ class JobInvariants:
         # left and come back has another history.
         self._lines: dict[Group, list[tuple[int, tuple[Event, ...]]]] = {}
         self._rated_ms: dict[bytes, list[int]] = {}         # deliveries under the current rate
+        self._rated_queue: dict[int, bytes] = {}            # of those deliveries, by message id
         self._last_delivery_ms: dict[bytes, int] = {}
         self._subscribers: dict[bytes, set[bytes]] = defaultdict(set)
         self._accepted: set[tuple[bytes, bytes, int]] = set()   # name, deduplication id, id
@@ -211,6 +212,8 @@ class JobInvariants:
                 name, settings = one.name, self._settings(one.name)
                 self._last_delivery_ms[name] = now_ms
                 self.used[LIMITED] += count * settings.has_limit
+                if settings.rate_per_day:
+                    self._rated_queue |= {number: name for number, _ in one.delivered()}
                 if name not in changed:
                     self._check_rate(name, settings.rate_per_day, [now_ms] * count)
                     leased = _leased(held, name)
@@ -219,6 +222,10 @@ class JobInvariants:
             elif one.did(Operation.DELETE_QUEUE) or one.did(Operation.CONFIGURE) and (
                     Setting.RATE_PER_DAY in queuecommands.decode_configure(one.command)[1]):
                 self._rated_ms.pop(one.name, None)
+            elif one.did(Operation.RELEASE):
+                delay_ms, receipts = queuecommands.decode_release(one.command)
+                for number, _ in receipts if delay_ms == queuecommands.REFUND else ():
+                    del self._rated_ms.get(self._rated_queue.pop(number, b""), [])[-1:]
 
     def _check_rate(self, name: bytes, rate_per_day: int, new_ms: list[int]) -> None:
         """Check each span that ends now: T seconds have at most rate * (T + 0.1) + 1 deliveries."""

@@ -100,6 +100,8 @@ class State(ReferenceSchedules, ReferenceTakes, ReferenceMessages, ReferenceToke
 
     def _prepare_release(self, command: bytes) -> Prepared:
         delay_ms, receipts = queuecommands.decode_release(command)
+        if delay_ms == queuecommands.REFUND and self.state_version >= 5:
+            return self._receipts(receipts, self.release_with_refund)
         if delay_ms > self.config.delay_ms_max:
             return over_limit(b"delay_ms_max")
         return self._receipts(receipts, lambda lease: self.release(lease, delay_ms))

@@ -7,7 +7,7 @@ from raftnet.config import MachineConfig, WireConfig
 from raftnet.wire import commands, queuecommands, queueresults
 from raftnet.wire.operations import Operation
 from raftnet.wire.queuecommands import Setting
-from raftnet.wire.queueresults import Bound
+from raftnet.wire.queueresults import Bound, Outcome
 from tools.simulation.referencequeues import (
     RETURNED_BYTES,
     Lease,
@@ -122,6 +122,14 @@ class ReferenceTakes(ReferenceQueues):
             queue.free_ns = max(0, last_ns + -(-_DAY_NS // rate))
         else:
             queue.free_ns = 0
+
+    def release_with_refund(self, lease: Lease) -> Outcome:
+        """Release a lease. If it was the last delivery, its interval is free again."""
+        if rate := self.setting(lease.queue, Setting.RATE_PER_DAY):
+            last_ns = self.queue(lease.queue).free_ns + -_DAY_NS // rate
+            if 0 <= last_ns <= (lease.taken_ms + _EARLY_MS) * _MS_NS:
+                self.queue(lease.queue).free_ns = last_ns
+        return self.release(lease, 0)
 
     def wake_times(self) -> list[tuple[int, bytes]]:
         """Return (time, name) of the queues whose waiters need nothing but time, in order."""

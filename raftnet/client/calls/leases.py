@@ -177,6 +177,13 @@ def release_command(receipts: Receipts, delay_s: Delay = 0.0,
     return _command(command, receipts, ending)._replace(marked=marked)
 
 
+def refund(receipts: Receipts) -> Command[list[Outcome]]:
+    """Release messages that no job has seen, so that they do not count against their queue's rate
+    either. An older cluster refuses it."""
+    return _command(queuecommands.encode_release(parse_receipts(receipts), queuecommands.REFUND),
+                    receipts, Ending("release"))
+
+
 def _or_else(newer: Command[list[Outcome]], older: Command[list[Outcome]]) -> Steps[list[Outcome]]:
     try:
         return (yield newer)

@@ -3,8 +3,8 @@
 Rules: a request for a queue that has messages does not wait, and reserves its share of the room. A
 queue that was found empty gets a waiting request instead, so an idle pool sends nothing and starts
 a job at once. Waiting requests of different queues count on the same room. If several are answered
-together, the surplus runs next, or else goes back to its queue without using up an attempt. It
-stays if its queue has a rate, because a delivery that is released still counts against that.
+together, the surplus runs next, or else goes back to its queue without using up an attempt or
+its share of the queue's rate. An older cluster cannot give that share back, so there it stays.
 
 The room of jobs that are being acknowledged is refilled by leases in the same request
 (Replacement). The cluster executes the acknowledgement first, so the pool never has more leases
@@ -58,7 +58,7 @@ class _Source:
     # If it was found empty: how many messages the pool had finished with when it asked.
     empty_after: int | None = None
     is_held_back: bool = False      # in a burst: it gave nothing, but had ready messages
-    keeps_surplus: bool = False     # its last lease may have been overdue, or it has a rate
+    keeps_surplus: bool = False     # its last lease may have been overdue, or see _keep_rated
 
 
 @dataclass(slots=True)
@@ -309,23 +309,31 @@ class Intake:
         return lanes
 
     async def _release(self, surplus: list[LeasedMessage]) -> None:
-        for source in {self._sources[message.queue] for message in surplus}:
-            found = await self._cluster.perform(partial(describe, queue=source.name, local=None))
-            source.keeps_surplus = bool(found.settings.get(Setting.RATE_PER_DAY))
-        leaving = [each for each in surplus if not self._sources[each.queue].keeps_surplus]
-        self._keep([each for each in surplus if self._sources[each.queue].keeps_surplus])
         try:
-            if leaving:
-                await self._cluster.perform(lambda _: leases.release_command(leaving))
+            try:
+                await self._cluster.perform(lambda _: leases.refund(surplus))
+            except RefusedError as error:
+                if error.limit != "delay_ms_max":
+                    raise
+                if surplus := await self._keep_rated(surplus):
+                    await self._cluster.perform(lambda _: leases.release_command(surplus))
         except RefusedError as error:
             if not is_too_old(error):
                 raise
             self._can_release = False       # a nack would use up an attempt, so they stay here
-            self._keep(leaving)
+            self._keep(surplus)
         else:
-            self._unreserve(leaving)
-        for message in leaving:
+            self._unreserve(surplus)
+        for message in surplus:
             self._sources[message.queue].empty_after = None
+
+    async def _keep_rated(self, surplus: list[LeasedMessage]) -> list[LeasedMessage]:
+        """Keep the messages whose release would waste their queue's rate, and return the others."""
+        for source in {self._sources[message.queue] for message in surplus}:
+            found = await self._cluster.perform(partial(describe, queue=source.name, local=None))
+            source.keeps_surplus = bool(found.settings.get(Setting.RATE_PER_DAY))
+        self._keep([each for each in surplus if self._sources[each.queue].keeps_surplus])
+        return [each for each in surplus if not self._sources[each.queue].keeps_surplus]
 
     def _keep(self, surplus: list[LeasedMessage]) -> None:
         self._unreserve(surplus)

@@ -112,6 +112,14 @@ class DeliveryLimits:
             free_ns = max(0, queue.free_ns - _interval_ns(old_per_day) + _interval_ns(new_per_day))
         self._set_free(queue, free_ns)
 
+    def refund(self, name: bytes, taken_ms: int) -> None:
+        """Take a delivery out of the queue's rate, unless a later one has been spaced after it."""
+        queue = self._executor.queues.by_name[name]
+        if queue.settings is not None and queue.settings.rate_per_day:
+            free_ns = queue.free_ns - _interval_ns(queue.settings.rate_per_day)
+            if 0 <= free_ns <= taken_ms * _MS_NS + _EARLY_NS:
+                self._set_free(queue, free_ns)
+
     def _set_free(self, queue: Queue, free_ns: int) -> None:
         if self._executor.journal is not None:
             self._executor.journal.append((setattr, queue, "free_ns", queue.free_ns))

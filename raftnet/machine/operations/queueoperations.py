@@ -18,7 +18,7 @@ from raftnet.machine.operations.deliveries import Deliveries
 from raftnet.machine.operations.handlers import (EMPTY, IN_USE, LIMIT, OK, REPLY_FULL, STALE,
                                                  Prepared, Result, handles)
 from raftnet.wire import jobs, queuecommands, queueresults
-from raftnet.wire.operations import BOUNDED_SINCE, Operation
+from raftnet.wire.operations import STEADY_SINCE, BOUNDED_SINCE, Operation
 from raftnet.wire.queuecommands import SETTING_SINCE, Setting
 from raftnet.wire.queueresults import Description, DescriptionWith, Outcome, Reason
 
@@ -102,6 +102,8 @@ class QueueOperations:
     @handles(Operation.RELEASE)
     def _prepare_release(self, command: bytes) -> Prepared:
         delay_ms, receipts = queuecommands.decode_release(command)
+        if delay_ms == queuecommands.REFUND and self._executor.state_version >= STEADY_SINCE:
+            return self._receipts(self._refund, receipts, (RELEASED, b"", 0))
         if delay_ms > self._config.delay_ms_max:
             return LIMIT, b"delay_ms_max"
         return self._receipts(self._give_back, receipts, (RELEASED, b"", delay_ms))
@@ -205,6 +207,12 @@ class QueueOperations:
             return self._outcomes(bytearray((_STALE,)))
         self._deliveries.acknowledge(lease, *outcome)
         return _ONE_DONE
+
+    def _refund(self, receipts: list[tuple[int, int]], how: tuple[int, bytes, int]) -> Result:
+        for receipt in dict.fromkeys(receipts):
+            if (lease := self._deliveries.held(*receipt)) is not None:
+                self._executor.limits.refund(lease.queue, lease.taken_ms)
+        return self._give_back(receipts, how)
 
     def _give_back(self, receipts: list[tuple[int, int]],
                    how: tuple[int, bytes, int | None]) -> Result:

@@ -152,6 +152,8 @@ def _nack(command: bytes, readable: bool = False) -> str:
 
 def _release(command: bytes, readable: bool = False) -> str:
     delay_ms, receipts = queuecommands.decode_release(command)
+    if delay_ms == queuecommands.REFUND:
+        return f"{_receipts(receipts)} refund"
     return _receipts(receipts) + (f" delay {describe_time(delay_ms, readable)}" if delay_ms else "")
 
 

@@ -3,10 +3,12 @@
 from raftnet.wire import commands
 from raftnet.wire.commands import Status
 from raftnet.wire.queuecommands import (
+    REFUND,
     Setting,
     encode_ack,
     encode_configure,
     encode_lease,
+    encode_release,
 )
 from raftnet.wire.queueresults import Bound
 from tests.machine.jobcase import JobCase
@@ -78,6 +80,24 @@ class RateTest(JobCase):
             self.configure(rate_per_day=PER_SECOND // seconds)
             self.assertEqual(self.machine.next_deadline_ms(), 900 + 1_000 * seconds)
         self.assertEqual([self.served(at=2_899), self.served(at=2_900)], [[], [1]])
+
+    def test_a_refund_serves_the_next_waiter_at_once(self):
+        self.configure(rate_per_day=24)
+        receipt = self.lease(lease_ms=1_000_000)[0][:2]
+        self.assert_undone(encode_release([receipt], REFUND))
+        self.wait(1)
+        self.wait(2)
+        self.assertEqual(self.served(encode_release([receipt] * 2, REFUND), at=200), [1])
+        self.assertEqual(self.machine.executor.deliveries.earliest_ms(), 3_600_100)
+
+    def test_only_the_last_delivery_is_refunded_and_only_on_request(self):
+        self.configure(rate_per_day=PER_SECOND)
+        first, second = (self.lease(lease_ms=9_000, at=at)[0][:2] for at in (1_000, 2_000))
+        self.fine(encode_release([first], REFUND))
+        self.fine(encode_release([second]))
+        self.assertEqual(self.take(), "")
+        self.machine.state_version = 4
+        self.assertEqual(self.one(encode_release([first], REFUND)), (Status.LIMIT, b"delay_ms_max"))
 
     def test_a_rate_that_was_removed_starts_with_one_delivery(self):
         self.configure(rate_per_day=1)

@@ -38,6 +38,7 @@ QUEUE_CASES = [
     (queuecommands.encode_nack(RECEIPTS[:1], None), "nack 5:7 backoff"),
     (queuecommands.encode_release(RECEIPTS), "release 5:7 6:8"),
     (queuecommands.encode_release(RECEIPTS[:1], 10), "release 5:7 delay 10 ms"),
+    (queuecommands.encode_release(RECEIPTS[:1], queuecommands.REFUND), "release 5:7 refund"),
     (queuecommands.encode_reject(RECEIPTS), "reject 5:7 6:8"),
     (queuecommands.encode_reject(RECEIPTS[:1], b"no\n"), 'reject 5:7 reason "no\\n"'),
     (queuecommands.encode_extend(RECEIPTS, 9), "extend 5:7 6:8 to 9 ms"),
