@@ -77,6 +77,10 @@ class Programs(ProgramCase):
             ["ERROR:", "jobs:", "message", "1:", "exception"],
             ["WARNING:", "jobs:", "message", "1,", "attempt"]])
 
+    def test_a_warning_at_exit_is_not_lost(self):
+        self.assertIn("late", self.work("once", module="import atexit\n"
+                                        "atexit.register(log.warning, 'late')"))
+
     def test_async_jobs_are_told_apart(self):
         self.queue.enqueue_batch(["a", "b"])
         lines = map(json.loads, self.work("meet", "--concurrency=2", "--log-format=json"))

@@ -7,7 +7,6 @@ other handler has it, the pool could show it twice, so it is not. Only plain val
 because the pool must run none of the user's code.
 """
 
-import contextlib
 import logging
 import sys
 import threading
@@ -60,8 +59,11 @@ def forward(channel: Channel, root_level: int) -> None:
         files = [getattr(each, "baseFilename", "") for each in own]
         if not own or loggers[-1] is logging.root and all(
                 isinstance(each, logging.FileHandler | logging.NullHandler) for each in own):
-            with contextlib.suppress(OSError):      # the pool has closed the socket
+            try:
                 channel.send(Logged(delivery.get(), _attributes(record), files))
+            except OSError:         # the socket is closed, as it is when atexit functions run
+                if not own:
+                    call_handlers(self, record)
 
     def explicit_config(**options: Any) -> None:
         """Ignore the call that `logging.info` and its relatives make if there is no handler."""
