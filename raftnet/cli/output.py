@@ -5,17 +5,17 @@ written at once, so that a pipe sees it, and past all buffers, so that what fail
 later. Status tables are in report/statusview.py.
 
 Any client can put control characters into a name, so all results are escaped here if stdout is a
-terminal. Only `write` and `bodies` pass their bytes on unchanged.
+terminal. Only `write` passes its bytes on unchanged.
 """
 
 import contextlib
-import json
 import os
 import select
 from collections.abc import Callable, Sequence
 from typing import BinaryIO, TextIO
 
 from raftnet import CLIENT_NAME
+from raftnet.cli.terminal.results import body_lines, json_text
 from raftnet.cli.terminal.text import columns, harmless_lines, one_line
 from raftnet.client.values.messages import Message
 from raftnet.input.redaction import hide_tokens
@@ -55,11 +55,7 @@ class Output:
         """Lines of result, written at once."""
         if self.stdout.isatty():
             texts = list(map(_escaped, texts))
-        self.bodies(list(map(_as_bytes, texts)))
-
-    def bodies(self, data: list[bytes]) -> None:
-        """Print the messages or values that the user asked for, each followed by a line feed."""
-        self.write(b"".join(line + b"\n" for line in data))
+        self.write(body_lines(map(_as_bytes, texts)))
 
     def write(self, data: bytes) -> None:
         """Bytes of a result."""
@@ -97,14 +93,7 @@ class Output:
 
     def document(self, value: object) -> None:
         """One JSON document, on one line."""
-        self.line(self.json_text(value))
-
-    def json_text(self, value: object) -> str:
-        """Return a value as JSON. A terminal gets JSON's own escapes, so it stays valid."""
-        text = json.dumps(value, ensure_ascii=False)
-        if text.isprintable() or not self.stdout.isatty():
-            return text
-        return "".join(c if c.isprintable() else json.dumps(c)[1:-1] for c in text)
+        self.line(json_text(value, self.stdout))
 
     def json_list(self, before: str = "", after: str = "") -> "JsonList":
         """A list that is written while it grows, within a document."""
@@ -173,7 +162,7 @@ class Output:
         if self.as_json:
             self.document([message_object(message) for message in messages])
         else:
-            self.bodies([message.data for message in messages])
+            self.write(body_lines(message.data for message in messages))
 
 
 def _escaped(text: str | bytes) -> str:
@@ -198,7 +187,7 @@ class JsonList:
     def add(self, values: list[dict]) -> None:
         """Some more items."""
         if values:
-            text = self._output.json_text(values)[1:-1]
+            text = json_text(values, self._output.stdout)[1:-1]
             self._output.write(_as_bytes(self._next + text))
             self._next = ", "
 

@@ -2,13 +2,13 @@
 
 import argparse
 import itertools
-import json
 import os
 from collections.abc import Callable
 
 from raftnet.cli.commands import Commands, Section, argument, resume_option
 from raftnet.cli.exitstatus import DONE
 from raftnet.cli.output import Output
+from raftnet.cli.terminal.results import json_text
 from raftnet.client.client import Client
 from raftnet.client.transactions import json_object, split_document
 from raftnet.client.values.checks import to_bytes
@@ -90,7 +90,7 @@ def execute(client: Client, arguments: argparse.Namespace, output: Output) -> in
     if output.as_json:
         output.document(found)
     else:
-        output.lines(list(map(output.json_text, found)))
+        output.lines([json_text(outcome, output.stdout) for outcome in found])
     return DONE
 
 

@@ -78,7 +78,7 @@ def get(client: Client, arguments: argparse.Namespace, output: Output) -> int:
         output.rows([("version", str(found.version)), ("expires-in", _left_text(found, left_ms)),
                      ("value", found.value)])
     elif found is not None:
-        output.bodies([found.value])
+        output.write(found.value + b"\n")
     return NOTHING_THERE if found is None else DONE
 
 
@@ -205,7 +205,7 @@ def _attempt(arguments: argparse.Namespace, output: Output,
             output.document({"conflict": key_object(key, error.version, error.value)
                              if error.version else {"version": 0, "value": None}})
         elif error.version:
-            output.bodies([error.value])
+            output.write(error.value + b"\n")
         return REFUSED
     if output.as_json:
         output.document({"version": version})

@@ -12,6 +12,7 @@ from raftnet.cli.exitstatus import DONE, NOTHING_THERE, REFUSED
 from raftnet.cli.lines import lineplace
 from raftnet.cli.lines.following import Following, Unsaid
 from raftnet.cli.output import Output
+from raftnet.cli.terminal.results import body_lines
 from raftnet.client.client import Client
 from raftnet.client.core.resume import is_of
 from raftnet.client.values.checks import check_receipt_count, message_data, to_bytes
@@ -191,7 +192,7 @@ def tell_taken(client: Client, pieces: Iterator[list], arguments: argparse.Names
             if output.as_json:
                 listed.add([as_object(message) for message in messages])
             else:
-                output.bodies([as_line(message) for message in messages])
+                output.write(body_lines(map(as_line, messages)))
             output.printed_token = client.resume_token
             told += len(messages)
             asked_with = output.resumed_with

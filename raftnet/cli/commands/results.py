@@ -26,7 +26,8 @@ def result(client: Client, arguments: argparse.Namespace, output: Output) -> int
     """Print a job's result, or say on stderr why there is none."""
     found = client.queue(arguments.queue).job(arguments.id)
     state, data = found.outcome(arguments.wait)
-    attempt, reason, progress = found.progress() if state == "pending" else (0, "", "")
+    has_progress = state == "pending" and hasattr(found, "progress")    # not at an older prompt
+    attempt, reason, progress = found.progress() if has_progress else (0, "", "")
     if output.as_json:
         field = {"done": "result", "failed": "reason"}.get(state)
         output.document({"id": arguments.id, "state": state}

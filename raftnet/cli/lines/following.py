@@ -14,6 +14,7 @@ from raftnet.cli.exitstatus import DONE, INTERRUPTED, NOTHING_THERE
 from raftnet.cli.nextcommand import command_again
 from raftnet.cli.output import Output
 from raftnet.cli.terminal.interrupts import Interrupts
+from raftnet.cli.terminal.results import body_lines, json_text
 from raftnet.client.client import Client
 from raftnet.client.values.messages import Message
 from raftnet.config import MachineConfig
@@ -116,10 +117,10 @@ class Following:
 
     def _write(self, messages: list[Message]) -> None:
         if self._output.as_json:
-            self._output.lines([self._output.json_text(message_object(message))
+            self._output.lines([json_text(message_object(message), self._output.stdout)
                                 for message in messages])
         elif messages:
-            self._output.bodies([message.data for message in messages])
+            self._output.write(body_lines(message.data for message in messages))
         self._taken += len(messages)
         if self._left is not None:
             self._left -= len(messages)

@@ -1,0 +1,21 @@
+"""Results that are not escaped like other text on a terminal: bodies, and JSON.
+
+These are not methods of Output, because a running prompt may have loaded an older Output.
+"""
+
+import json
+from collections.abc import Iterable
+from typing import BinaryIO
+
+
+def body_lines(bodies: Iterable[bytes]) -> bytes:
+    """Return the messages or values that the user asked for, each followed by a line feed."""
+    return b"".join(body + b"\n" for body in bodies)
+
+
+def json_text(value: object, stdout: BinaryIO) -> str:
+    """Return a value as JSON. A terminal gets JSON's own escapes, so it stays valid."""
+    text = json.dumps(value, ensure_ascii=False)
+    if text.isprintable() or not stdout.isatty():
+        return text
+    return "".join(c if c.isprintable() else json.dumps(c)[1:-1] for c in text)
