@@ -241,8 +241,11 @@ class Settling:
         if replica.state.raft is not None:
             # A lone founder leaves its own cluster, unless it took in another newcomer; and that
             # one, if its founder was emptied again before it sent an entry, waits for ever.
+            # It also stays if its first entries have left its cache, because it cannot tell that
+            # they hold no data. Only the simulator's tiny memory limits evict so few entries.
+            raft = replica.state.raft
             return cluster.is_foreign(node) and (
-                not wanted or len(replica.state.raft.membership.members) != 1)
+                not wanted or len(raft.membership.members) != 1 or raft.log.memory_from > 1)
         asking = replica.state.asking
         healing = replica.state.store.healing
         if healing is not None and wanted:
