@@ -94,8 +94,8 @@ class ResultsTest(unittest.TestCase):
 
     def test_a_pending_job_stays_pending_if_its_progress_is_unavailable(self):
         job = self.queue.submit("a")
-        with mock.patch.object(jobs, "_PROGRESS_S", -1), self.assertRaisesRegex(
-                JobError, "is still pending: wait longer$"):
+        with (mock.patch.object(jobs.listings, "decode_page", side_effect=NoAnswerError("", True)),
+              self.assertRaisesRegex(JobError, "is still pending: wait longer$")):
             job.result(0)
 
     def test_cancel(self):

@@ -297,6 +297,11 @@ class RandomThrottleTest(RandomJobsTest):
             bodies.append(requests.encode_request(requests.NO_SESSION, 1, 0, [
                 queuecommands.encode_configure(queue, {7: choose((0, 30, 300, 900, 900))}),
                 queuecommands.encode_enqueue_with(queue, [b"m"], dedup_ids=[dedup_id])]))
+        if chance.random() < 0.03:      # the other commands seldom find a queue full here
+            bodies.append(requests.encode_request(requests.NO_SESSION, 1, 0, [
+                queuecommands.encode_configure(b"a", {Setting.MESSAGES_MAX: 1}),
+                commands.encode_enqueue(b"a", [b"m"] * 2),
+                queuecommands.encode_configure(b"a", {Setting.MESSAGES_MAX: 0})]))
         return bodies
 
 

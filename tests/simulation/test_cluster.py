@@ -89,7 +89,7 @@ class ClusterTest(unittest.TestCase):
         statuses = {Status.OK, Status.EMPTY, Status.FULL, Status.CONFLICT, Status.IN_USE,
                     Status.ABORTED, Status.LIMIT}
         events = 0
-        for seed in range(16, 28):
+        for seed in range(16, 40):
             cluster = SimulatedCluster(seed, clients=1, profile=self.quiet, workers=4,
                                        with_jobs=seed > 19)
             cluster.run(3_000)

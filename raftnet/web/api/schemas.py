@@ -109,7 +109,8 @@ def _exactly(needed: Mapping[str, Schema], more: Mapping[str, Schema] | None = N
 _MESSAGES: Schema = {"type": "array", "items": _TEXT, "minItems": 1}
 _ENQUEUE_OPTIONS: dict[str, Schema] = {
     "priority": {"type": "integer", "minimum": 0, "maximum": MachineConfig().priorities - 1},
-    "delay": _DELAY, "ttl": _TTL, "group": {**_NAME, "type": ["string", "integer", "null"]}}
+    "delay": _DELAY, "ttl": _TTL,
+    "group": {"anyOf": [_NAME, {"type": "integer"}, {"type": "null"}]}}
 _OPERATIONS: list[Schema] = [
     _exactly({"enqueue": _NAME, "messages": _MESSAGES}, _ENQUEUE_OPTIONS),
     _exactly({"enqueue": {**_NAME, "maxLength": JOB_QUEUE_BYTES_MAX}, "messages": _MESSAGES,
