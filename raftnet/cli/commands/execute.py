@@ -1,6 +1,7 @@
 """mqclient execute: a transaction, given as JSON."""
 
 import argparse
+import json
 import itertools
 import os
 from collections.abc import Callable
