@@ -1,8 +1,8 @@
 """mqclient execute: a transaction, given as JSON."""
 
 import argparse
-import json
 import itertools
+import json
 import os
 from collections.abc import Callable
 
