@@ -98,7 +98,7 @@ class SignalCounter:
         self._count = 0
         self._listen()
         if hasattr(os, "register_at_fork"):
-            os.register_at_fork(after_in_child=self._stop_listening)
+            os.register_at_fork(after_in_child=lambda: signal.set_wakeup_fd(-1))
 
     def count(self) -> int:
         """Return the number of signals so far."""
@@ -112,16 +112,18 @@ class SignalCounter:
         loop has taken over the wake-up descriptor."""
         return self._listen() and self.count() == count
 
+    def close(self) -> None:
+        """Stop counting."""
+        signal.set_wakeup_fd(-1)
+        self._reader.close()
+        self._writer.close()
+
     def _listen(self) -> bool:
         before = signal.set_wakeup_fd(self._writer.fileno(), warn_on_full_buffer=False)
         if before not in (-1, self._writer.fileno()):
             with contextlib.suppress(OSError, ValueError):      # it is closed
                 signal.set_wakeup_fd(before)
         return before == self._writer.fileno()
-
-    def _stop_listening(self) -> None:
-        if self._listen():
-            signal.set_wakeup_fd(-1)
 
 
 def _write_whole_lines() -> None:

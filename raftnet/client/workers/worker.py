@@ -131,6 +131,8 @@ class _Worker:
     def close(self) -> None:
         if self._async_jobs is not None and not self._channel.is_forked:
             self._async_jobs.close()
+        if self._signals is not None:
+            self._signals.close()
 
     def _on_loop(self) -> "AsyncJobs":
         if self._async_jobs is None:
