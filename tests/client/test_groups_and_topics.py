@@ -97,6 +97,7 @@ class FeaturesTest(unittest.TestCase):
         for call, text in (
                 (lambda: queue.enqueue("a", group=""), "a group must be 1 to 255 bytes long, not"),
                 (lambda: queue.enqueue_many(["a"], group="é" * 128), "bytes long, not 256"),
+                (lambda: self.client.execute([{"enqueue": "q", "json": [1], "keep": ""}]), "keep"),
                 (lambda: self.client.execute([{"enqueue": "q", "json": [1], "group": 0.5}]),
                  "operation 1: a group must be a string"),
                 (lambda: queue.submit("a", keep_s=0), "keep_s must be above 0"),

@@ -135,6 +135,8 @@ def _enqueue(queue, messages=None, priority=0, delay=0, ttl=0, dedup=None, json=
     if not isinstance(messages, list) or not messages:
         raise MalformedError('"messages" must be a list of at least one string')
     data = [message_data(message) for message in messages]
+    if isinstance(keep, (str, list, dict)):     # an empty one must not mean "no job"
+        bounded_milliseconds(keep, "keep", "ttl_ms_max")
     is_send = group is not None or keep
     if not priority and not delay and not ttl and dedup is None and not is_send:
         return (commands.encode_enqueue(queue_name(queue), data),
@@ -144,7 +146,7 @@ def _enqueue(queue, messages=None, priority=0, delay=0, ttl=0, dedup=None, json=
                  bounded_milliseconds(ttl, "ttl", "ttl_ms_max"), check_dedup_ids(dedup, len(data)))
     if not is_send:
         return queuecommands.encode_enqueue_with(*arguments), _read_enqueued
-    keep_ms = bounded_milliseconds(keep, "keep", "ttl_ms_max")
+    keep_ms = bounded_milliseconds(keep or 0, "keep", "ttl_ms_max")
     return jobs.encode_send(jobs.Send(*arguments, group_name(group), keep_ms)), _read_enqueued
 
 
