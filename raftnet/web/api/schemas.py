@@ -114,7 +114,7 @@ _ENQUEUE_OPTIONS: dict[str, Schema] = {
 _OPERATIONS: list[Schema] = [
     _exactly({"enqueue": _NAME, "messages": _MESSAGES}, _ENQUEUE_OPTIONS),
     _exactly({"enqueue": {**_NAME, "maxLength": JOB_QUEUE_BYTES_MAX}, "messages": _MESSAGES,
-              "keep": {"anyOf": [*_TTL["anyOf"], {"enum": [None, False]}]}}, _ENQUEUE_OPTIONS),
+              "keep": {"anyOf": [_TTL, {"enum": [None, False]}]}}, _ENQUEUE_OPTIONS),
     _exactly({"enqueue": _NAME, "json": {"type": "array", "minItems": 1}}),
     _exactly({"dequeue": _NAME}, {"count": _COUNT}),
     _exactly({"lease": _NAME, "seconds": _LEASE}, {"count": _COUNT, "consumer": _SHORT}),
