@@ -54,6 +54,7 @@ class Run:
         self.other_shards = other_shards
         self.node, self._stack = cluster.leader(_WAIT_S), stack
         self.client = stack.enter_context(Client(cluster.endpoint, _WAIT_S))
+        self.client.queue().size()      # waits until the cluster has formed; raw requests do not
         self._talk = self._waiting = None
         self._session, self._next = os.urandom(16), 1
 
