@@ -243,8 +243,6 @@ class AgainstNodes(NodesCase):
 
     def test_the_time_limit_is_for_the_first_answer(self):
         self.client.timeout_s = 0.2
-        with self.assertRaises(NoAnswerError):
-            next(self.watch(KEY, b"k"))
         self.answers[self.leader].append(self.event(3))
         events = self.watch(KEY, b"k")
 
@@ -256,6 +254,9 @@ class AgainstNodes(NodesCase):
         later.start()
         self.addCleanup(later.join)
         self.assertEqual(next(events).index, 4)
+        # Last, because this watch's request or its pause may outlast it.
+        with self.assertRaises(NoAnswerError):
+            next(self.watch(KEY, b"k"))
 
     def test_what_no_retry_heals(self):
         self.answers[self.leader].append(Refuse(ErrorCode.TOO_LARGE))

@@ -139,8 +139,8 @@ class Floods(ProgramCase):
         self.flood(count, size)
         self.unblocked.set()
         self.until(self.logged, "the job's own line has found room")
-        (dropped,) = [int(words[1]) for record in self.records
-                      if (words := record.getMessage().split())[0] == "dropped"]
+        dropped = sum(int(words[1]) for record in self.records
+                      if (words := record.getMessage().split())[0] == "dropped")
         self.assertEqual(len(self.lines) + dropped, count)
         self.assertLessEqual(len(self.lines), most)
 
