@@ -8,7 +8,7 @@ Purpose: exactly-once over any number of connections (protocol.md, Sessions and 
   - what may have been executed is not sent again later than RESEND_S after it was first sent, nor
     under another session: beyond the expiry of sessions it could be executed anew. What waits at a
     node that gives signs of life counts from the newest of these: no session expires while it waits
-    (heard()).
+    (heard()). Only restart_window() lifts that limit, for commands that are harmless if repeated.
 Sockets, back-off and choosing the node are elsewhere (blocking/, leadersearch.py). The packing and
 the reply path cost well under a microsecond a command: a load generator drives this class directly.
 """
