@@ -30,7 +30,8 @@ LOOSE_FILES_MAX = {"raftnet/client": 10, "raftnet/cli": 9, "tools": 16, "tests":
     f"raftnet/{folder}": 10 for folder in ("machine", "node", "server", "web")}
 UNMARKED = "tests/tools/delayed_bench.py"       # a long test, named in pyproject.toml
 # These use the client through its public attributes only.
-CLIENT_USERS = ("raftnet.cli.", "raftnet.web.", "raftnet.report.", "raftnet.zatt.")
+CLIENT_USERS = ("raftnet.cli.", "raftnet.web.", "raftnet.report.", "raftnet.zatt.",
+                "raftnet.tasks.")
 
 # The only imports that may point up and close a cycle; none runs when its module is imported. The
 # executor holds the parts that it calls, a message knows its client, and `raftnet` offers the names
@@ -125,6 +126,8 @@ FLOORS = {
     "raftnet.client.base": _CALLS,
     "raftnet.client.blocking": _BLOCKING,
     "raftnet.client.admin": {"raftnet.client.admin", "raftnet.storage.syncing"} | _BLOCKING,
+    "raftnet.tasks": {"raftnet.tasks"} | _CLIENT,
+    "raftnet.tasks.memory": _CLIENT | _MACHINE,
     "raftnet.report": _REPORT,
     "raftnet.cli": {"raftnet.cli"} | _REPORT,
     "raftnet.cli.supervision": {"raftnet.cli.supervision", "raftnet.server.childprocess"} | _CLIENT,

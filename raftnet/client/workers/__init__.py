@@ -23,6 +23,7 @@ A worker process, and what both sides use:
     forwarding.py   sends its log records and warnings to the pool
     channel.py      the reports that it sends to the pool
     functions.py    passing a function to it
+    application.py  the interface of an app of raftnet.tasks, which can replace that function
     signals.py      Ctrl-C and SIGTERM
     child.py        the worker process of a pool that is still running an earlier release
 """

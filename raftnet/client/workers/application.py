@@ -1,0 +1,42 @@
+"""Application: a set of tasks that a worker pool serves in place of one function."""
+
+from abc import ABC, abstractmethod
+
+from raftnet.client.client import Client
+from raftnet.client.core.endpoint import Endpoint
+from raftnet.client.values.receipts import LeasedMessage
+
+
+class Application(ABC):
+    """The methods of raftnet.tasks.App that a worker process calls."""
+
+    @property
+    @abstractmethod
+    def queues(self) -> list[str]:
+        """The queues that a pool serves by default."""
+
+    @property
+    @abstractmethod
+    def endpoint(self) -> Endpoint | None:
+        """The cluster, if the code names one. Raises MalformedError."""
+
+    @abstractmethod
+    def attach(self, client: Client) -> None:
+        """Use this client from now on. Each worker process calls this before its first job."""
+
+    @abstractmethod
+    def deploy(self) -> None:
+        """Apply the settings and schedules that the code declares. Raises RaftnetError."""
+
+    @abstractmethod
+    def describe(self, message: LeasedMessage) -> tuple[str, float | None]:
+        """Return the name of a message's task, or "", and the task's own time limit in seconds.
+        This raises no exception, and runs none of the user's code."""
+
+    @abstractmethod
+    def __call__(self, message: LeasedMessage) -> object:
+        """Run a message's task in this thread. For an async task, return a coroutine."""
+
+    @abstractmethod
+    async def run_async(self, message: LeasedMessage) -> object:
+        """Run a message's task in the event loop, or a plain task in its default executor."""

@@ -1,0 +1,1 @@
+"""Tasks: typed functions that run in worker pools."""
