@@ -118,16 +118,19 @@ class Client(Runner):
         return Queue(self, name)
 
     def work(self, function: Callable[[LeasedMessage], object] | str,
-             queues: Iterable[str] | str = "default", processes: int = 4, lease_s: Time = 30.0,
+             queues: Iterable[str] | str | None = None, processes: int = 4, lease_s: Time = 30.0,
              prefetch: int = 1, grace_s: Time = 8.0, *, time_limit_s: Time | None = None,
              concurrency: int = 1, max_jobs: int | None = None,
              setup: Callable[[], object] | str | None = None, burst: bool = False,
              start_limit_s: Time | None = None) -> None:
         """Run one worker pool for several queues, which take turns. `message.queue` is the name of
-        a message's queue. The other arguments are those of Queue.work."""
+        a message's queue. `function` may also be an app of raftnet.tasks. Without `queues`, the
+        pool serves the app's queues, or else "default". The other arguments are those of
+        Queue.work."""
         from raftnet.client.workers.pool import WorkerPool      # slow to load, seldom needed
         names = queues if isinstance(queues, Iterable) and not isinstance(queues, str) else [queues]
-        WorkerPool([self.queue(name) for name in names], function, processes, lease_s, prefetch,
+        served = self if queues is None else [self.queue(name) for name in names]
+        WorkerPool(served, function, processes, lease_s, prefetch,
                    grace_s, time_limit_s=time_limit_s, concurrency=concurrency, max_jobs=max_jobs,
                    setup=setup, burst=burst, start_limit_s=start_limit_s).run()
 

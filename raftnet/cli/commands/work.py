@@ -5,9 +5,12 @@ import signal
 
 from raftnet.cli import arguments as kinds
 from raftnet.cli.commands import Commands, Section, argument
-from raftnet.cli.exitstatus import DONE, INTERRUPTED
+from raftnet.cli.editing.completion import SECRET
+from raftnet.cli.exitstatus import DONE, INTERRUPTED, REFUSED
 from raftnet.cli.output import Output
 from raftnet.client.client import Client
+from raftnet.client.core.endpoint import Endpoint
+from raftnet.errors import RefusedError
 
 COMMANDS = Commands()
 
@@ -21,20 +24,23 @@ COMMANDS = Commands()
     "returns, the message is acknowledged. If it raises an exception or its process dies, the "
     "message is retried after the queue's backoff delay. It can also raise Reject or Retry from "
     "raftnet.client. At shutdown, messages whose jobs have not started are returned to the queue "
-    "immediately.",
+    "immediately.\n\nInstead of a function, pass an App of raftnet.tasks to run its tasks. The "
+    "pool then applies the app's settings and schedules. If the app names its cluster, the pool "
+    "uses that cluster unless you pass -s.",
     argument("-q", "--queue", dest="queues", metavar="QUEUE", type=kinds.queue, action="append",
              help='queue name; repeat the option to serve several queues in turn (default: '
-             '"default")'),
-    argument("function", metavar="MODULE:FUNCTION", help="the function to call; for example, "
-             "tasks:send_mail is send_mail in tasks.py, in the current directory or on Python's "
-             "import path"),
+             '"default", or all queues of an app)'),
+    argument("function", metavar="MODULE:FUNCTION", help="the function to call, or an app; for "
+             "example, tasks:send_mail is send_mail in tasks.py, in the current directory or on "
+             "Python's import path"),
     argument("--processes", metavar="N", type=kinds.positive, default=4,
              help="number of worker processes (default: 4)"),
     argument("--concurrency", metavar="N", type=kinds.positive, default=1, help="number of jobs "
-             "that each process runs at once; needs an async function (default: 1)"),
+             "that each process runs at once; needs an async function or an app (default: 1)"),
     argument("--time-limit", metavar="TIME", type=kinds.duration, help="stop a job that runs "
              "longer, with everything that it started, and retry it; this differs from --timeout, "
-             "which limits only the wait for the cluster's replies (default: no limit)"),
+             "which limits only the wait for the cluster's replies; a task's own time_limit "
+             "replaces it (default: no limit)"),
     argument("--max-jobs", metavar="N", type=kinds.positive, help="replace each process after this "
              "many jobs, to contain memory leaks (default: never)"),
     argument("--setup", metavar="MODULE:FUNCTION", help="a function to call once in each process, "
@@ -58,6 +64,7 @@ COMMANDS = Commands()
              "terminal on a terminal, otherwise file)"),
     at_prompt=False, shows_progress=False,
     examples=("work tasks:send_mail -q mail",
+              "work shop:app",
               "work tasks:run -q mail -q bills --time-limit 5m",
               "work tasks:fetch -q pages --concurrency 100",
               "work shop.jobs:run --setup django:setup --burst"))
@@ -66,12 +73,27 @@ def work(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     from raftnet.cli.display.poollog import printed_log  # slow to load, seldom needed
     from raftnet.client.workers.pool import WorkerPool
 
+    used = client
+
+    def client_for(endpoint: Endpoint) -> Client:
+        nonlocal used
+        if any(name.startswith(SECRET) for name in vars(arguments)):
+            endpoint = client.endpoint.at(endpoint.servers)
+        used = Client(endpoint, arguments.timeout, not arguments.no_redirect, nobody=output.say)
+        return used
+
     pool = WorkerPool(
-        [client.queue(name) for name in arguments.queues or ["default"]], arguments.function,
+        [client.queue(name) for name in arguments.queues or ()] or client, arguments.function,
         arguments.processes, arguments.lease, arguments.prefetch, arguments.grace,
         time_limit_s=arguments.time_limit, concurrency=arguments.concurrency,
         max_jobs=arguments.max_jobs, setup=arguments.setup, burst=arguments.burst,
-        start_limit_s=arguments.start_limit)
+        start_limit_s=arguments.start_limit, client_for=None if arguments.servers else client_for)
     with printed_log(output.stderr, arguments.log_format, arguments.quiet):
-        pool.run()
+        try:
+            pool.run()
+        except RefusedError as error:
+            if used is client:
+                raise
+            output.say(str(error))      # the caller would ask the wrong cluster for details
+            return REFUSED
     return INTERRUPTED if pool.signal == signal.SIGINT else DONE

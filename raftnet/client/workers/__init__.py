@@ -24,6 +24,7 @@ A worker process, and what both sides use:
     channel.py      the reports that it sends to the pool
     functions.py    passing a function to it
     application.py  the interface of an app of raftnet.tasks, which can replace that function
+    deploying.py    applies the app's settings and schedules
     signals.py      Ctrl-C and SIGTERM
     child.py        the worker process of a pool that is still running an earlier release
 """

@@ -1,8 +1,8 @@
 """Application: a set of tasks that a worker pool serves in place of one function."""
 
 from abc import ABC, abstractmethod
+from typing import Any
 
-from raftnet.client.client import Client
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.values.receipts import LeasedMessage
 
@@ -21,8 +21,8 @@ class Application(ABC):
         """The cluster, if the code names one. Raises MalformedError."""
 
     @abstractmethod
-    def attach(self, client: Client) -> None:
-        """Use this client from now on. Each worker process calls this before its first job."""
+    def attach(self, client: Any) -> None:
+        """Use this Client from now on. Each worker process calls this before its first job."""
 
     @abstractmethod
     def deploy(self) -> None:

@@ -65,20 +65,21 @@ _current: contextvars.ContextVar[_Job | None] = contextvars.ContextVar("raftnet 
 
 
 class AsyncJobs:
-    """The event loop of a worker process. `finish` reports the end of a job."""
+    """The event loop of a worker process. `threads` is the size of its default executor. `begin`
+    reports the start of a job and returns its time limit, and `finish` reports its end."""
 
-    def __init__(self, channel: Channel, time_limit_s: float | None, finish: Finish) -> None:
+    def __init__(self, channel: Channel, time_limit_s: float | None, threads: int | None,
+                 begin: Callable[[int, LeasedMessage], float | None], finish: Finish) -> None:
         self._channel = channel
-        self._time_limit_s = time_limit_s
+        self._begin = begin
         self._finish = finish
         self._runner = asyncio.Runner(loop_factory=_loop_of_imports)
         self._loop = self._runner.get_loop()
         self._running: set[asyncio.Task[None]] = set()
         self._owners = weakref.WeakKeyDictionary[Any, int]()        # task -> delivery
-        if time_limit_s is not None:
-            self._loop.set_task_factory(self._create_task)
-            self._loop.set_default_executor(_Executor(thread_name_prefix=_EXECUTOR))
-            sys.addaudithook(_note_process)
+        self._is_tracking = False       # whether the tasks and processes of jobs are noted
+        if time_limit_s is not None or threads is not None:
+            self._loop.set_default_executor(_Executor(threads, _EXECUTOR))
 
     def serve(self, function: Function, received: Iterator[Any]) -> None:
         """Start a task for each message. The loop keeps running between jobs."""
@@ -120,12 +121,15 @@ class AsyncJobs:
         self._runner.close()
 
     async def _run(self, message: LeasedMessage, function: Function) -> None:
-        job, error, limit = _Job(message.delivery), None, asyncio.timeout(self._time_limit_s)
-        value = None
+        job, error, value = _Job(message.delivery), None, None
         _current.set(job)
         forwarding.delivery.set(job.delivery)
         self._owners[asyncio.current_task()] = job.delivery
-        self._channel.send((STARTED_ASYNC, job.delivery))
+        limit = asyncio.timeout(self._begin(STARTED_ASYNC, message))
+        if limit.when() is not None and not self._is_tracking:
+            self._is_tracking = True
+            self._loop.set_task_factory(self._create_task)
+            sys.addaudithook(_note_process)
         with contextlib.suppress(TimeoutError):
             async with limit:
                 try:

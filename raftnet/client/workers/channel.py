@@ -1,10 +1,12 @@
 """The values that a pool and a worker process exchange over their socket, as pickles with a length.
 
 The pool sends a Startup, then a message for each job. The process answers with Loaded, then with
-reports about jobs, which it names by the delivery number of their message.
+reports about jobs, which it names by the delivery number of their message. The first process of a
+pool sends Described before Loaded, and waits for the pool's Endpoint.
 
 The values that every job needs are plain tuples, because pickling a class takes many times as long:
-the fields of a message, and the reports (STARTED, delivery) and (SUCCEEDED, delivery).
+the fields of a message, and the reports (STARTED, delivery) and (SUCCEEDED, delivery). For a
+task, STARTED is followed by its name and its time limit.
 """
 
 import contextlib
@@ -47,10 +49,24 @@ class Startup(NamedTuple):
     concurrency: int
     time_limit_s: float | None
     program: Program
-    endpoint: Endpoint
+    endpoint: Endpoint | None       # None if an app may choose the cluster
     timeout_s: float | None
     # By logger name. None from a pool of an earlier release, which cannot read Logged and EXITED.
     log_levels: dict[str, int] | None = None
+    is_first: bool = False          # the process sends Described and Deployed
+
+
+class Described(NamedTuple):
+    """The queues and the cluster that an app names. A function names neither."""
+
+    queues: list[str]
+    endpoint: Endpoint | None
+
+
+class Deployed(NamedTuple):
+    """An app's settings and schedules are applied, unless `error` says why they were refused."""
+
+    error: str = ""
 
 
 class Loaded(NamedTuple):

@@ -4,6 +4,7 @@ The function is sent by name, as `module:function` or pickled, so it must be in 
 processes can import. Every error is a MalformedError that says what to do.
 """
 
+import contextlib
 import importlib.machinery
 import importlib.util
 import inspect
@@ -19,6 +20,7 @@ from types import FunctionType, ModuleType
 from typing import Any
 
 from raftnet.client.values.endings import reason_of
+from raftnet.client.workers.application import Application
 from raftnet.client.workers.channel import Program
 from raftnet.errors import MalformedError, RaftnetError
 
@@ -175,9 +177,11 @@ def _find(text: str, advice: str) -> Function:
     if found is None:
         known = [name for name, value in vars(module).items()
                  if inspect.isfunction(value) and value.__module__ == module_name]
+        apps = [name for name, value in vars(module).items() if Application in type(value).__mro__]
         raise MalformedError(f"the module {module_name} has no function {path}; available "
-                             "functions: " + (", ".join(known[:_SHOWN_MAX]) or "none"))
-    _check(found)
+                             "functions: " + (", ".join(known[:_SHOWN_MAX]) or "none")
+                             + ("; available apps: " + ", ".join(apps[:_SHOWN_MAX])) * bool(apps))
+    _check(found, text)
     return found
 
 
@@ -205,7 +209,13 @@ def _describe(error: BaseException) -> str:
 # --- in both
 
 
-def _check(function: object) -> None:
+def _check(function: object, name: str = "") -> None:
+    app = None
+    with contextlib.suppress(Exception):        # a proxy may raise anything
+        app = getattr(function, "app", None)
+    if Application in type(app).__mro__:
+        raise MalformedError(f"{name or name_of(function)} is a single task, but a pool serves a "
+                             "whole app: pass the task's app instead, as in shop:app")
     if not callable(function):
         raise MalformedError(f"{function!r} is not a function")
     if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):

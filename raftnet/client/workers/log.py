@@ -66,9 +66,8 @@ class PoolLog:
         if job.result is not None and job.result.failed and outcome == "done":
             outcome = text = "failed"
             reason = job.result.data.decode("utf-8", "replace")
-        fields: dict[str, Any] = {
-            "queue": message.queue, "id": message.id, "attempt": message.deliveries,
-            "duration_s": round(job.duration_s, 3), "outcome": outcome}
+        name, fields = _identify(job)
+        fields |= {"duration_s": round(job.duration_s, 3), "outcome": outcome}
         if outcome == "retry":
             fields["retry_in_s"] = delay_s
             text = "retry later" if delay_s is None else f"retry in {delay_s:.10g} s"
@@ -76,10 +75,10 @@ class PoolLog:
         if reason:
             fields["reason"] = reason
             text += ": " + " ".join(reason.split())
-        is_expected = outcome == "done" or outcome == "retry" and job.is_requested
+        is_expected = outcome in ("done", "waiting") or outcome == "retry" and job.is_requested
         self._add(logging.INFO if is_expected and not job.trace else logging.WARNING,
-                  f"{message.queue}: message {message.id}, attempt {message.deliveries}, "
-                  f"{job.duration_s:.3f} s: {text}", job.trace.rstrip(), fields)
+                  f"{name}, attempt {message.deliveries}, {job.duration_s:.3f} s: {text}",
+                  job.trace.rstrip(), fields)
 
     def forward(self, logged: Logged, job: Job | None) -> float:
         """Log the record of a worker process. Returns how long to read nothing more from it."""
@@ -89,12 +88,9 @@ class PoolLog:
             self._dropped += 1
             return 0.0
         record = logging.makeLogRecord(logged.fields)
-        text, trace, fields, prefix = record.msg, record.exc_text or "", {}, ""
-        if job is not None:
-            message = job.message
-            fields = {"queue": message.queue, "id": message.id, "attempt": message.deliveries}
-            prefix = f"{message.queue}: message {message.id}: "
-        record.msg, record.exc_text = _indented(prefix + text, trace), None
+        text, trace = record.msg, record.exc_text or ""
+        name, fields = ("", {}) if job is None else _identify(job)
+        record.msg, record.exc_text = _indented(f"{name}: {text}" if name else text, trace), None
         vars(record).update(in_job=fields, plain_text=text, traceback=trace)
         self._note_dropped()
         self._put(record, logged.files, units)
@@ -168,6 +164,14 @@ def _is_structure(line: str) -> bool:
         " " not in path and name.isidentifier() and name.lower() != name != name.upper())
 
 
+def _identify(job: Job) -> tuple[str, dict[str, Any]]:
+    """Return the text and the fields that identify a job in the log."""
+    message = job.message
+    return (f"{message.queue}: {job.task and job.task + ', '}message {message.id}",
+            {"queue": message.queue, "id": message.id, "attempt": message.deliveries}
+            | ({"task": job.task} if job.task else {}))
+
+
 def _outcome(job: Job) -> str:
     assert job.ending is not None
     if job.outcome is None:
@@ -176,4 +180,4 @@ def _outcome(job: Job) -> str:
         return "lease expired"
     if job.outcome == Outcome.DEAD_LETTERED:
         return "dead-lettered"
-    return "done" if job.ending.verb == "ack" else "retry"
+    return "done" if job.ending.verb == "ack" else "waiting" if job.is_waiting else "retry"

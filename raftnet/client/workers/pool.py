@@ -4,9 +4,11 @@ import asyncio
 import contextlib
 import math
 import threading
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
+from raftnet.client.base import ClientBase
+from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.values.checks import (
     bounded_count,
     bounded_milliseconds,
@@ -28,8 +30,9 @@ _TICK_S = 0.5               # the main thread must wake up for a signal that ano
 
 
 class WorkerPool:
-    """The pool that Queue.work runs, with the same arguments. `messages` is a Queue, or a list of
-    the Queues of one client.
+    """The pool that Queue.work runs, with the same arguments. `messages` is a Queue, a list of
+    the Queues of one client, or a Client, which stands for the default queues of Client.work. With
+    `client_for`, an app that names its cluster is served there, with the client that this returns.
 
     `run` returns after a signal, or after `stop`, which any thread may call. `signal` is the number
     of the first signal, or 0."""
@@ -38,14 +41,17 @@ class WorkerPool:
                  lease_s: Time = 30.0, prefetch: int = 1, grace_s: Time = 8.0, *,
                  time_limit_s: Time | None = None, concurrency: int = 1,
                  max_jobs: int | None = None, setup: Function | str | None = None,
-                 burst: bool = False, start_limit_s: Time | None = None) -> None:
+                 burst: bool = False, start_limit_s: Time | None = None,
+                 client_for: Callable[[Endpoint], ClientBase] | None = None) -> None:
         queues = list(messages) if isinstance(messages, Sequence) else [messages]
         if not 1 <= len(queues) <= QUEUES_MAX:
             raise MalformedError(f"a pool serves 1 to {QUEUES_MAX} queues, not {len(queues)}")
-        if any(queue._client is not queues[0]._client for queue in queues):
+        is_client = isinstance(messages, ClientBase)
+        self._client: ClientBase = messages if is_client else queues[0]._client
+        queues = [] if is_client else queues
+        if any(queue._client is not self._client for queue in queues):
             raise MalformedError("the queues of a pool must belong to one client")
         self.signal = 0
-        self._client = queues[0]._client
         self._options = Options(
             queues=list(dict.fromkeys(queue.name for queue in queues)),
             function=pack(function),
@@ -58,7 +64,8 @@ class WorkerPool:
             time_limit_s=_limit(time_limit_s, "time_limit_s"),
             max_jobs=None if max_jobs is None else check_count(max_jobs, "max_jobs"),
             burst=bool(burst),
-            start_limit_s=_limit(start_limit_s, "start_limit_s"))
+            start_limit_s=_limit(start_limit_s, "start_limit_s"),
+            client_for=client_for)
         self._is_stopped = self._is_hurried = False
         self._running: tuple[asyncio.AbstractEventLoop, Supervisor] | None = None
         self._error: BaseException | None = None

@@ -14,6 +14,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
+from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.values.endings import ACK, Ending
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.values.results import JobResult
@@ -50,24 +51,29 @@ class Job:
     result: JobResult | None = None     # to be sent with the ack
     is_requested: bool = False          # the function chose its ending, and did not fail
     has_exited: bool = False            # it called sys.exit(0)
+    task: str = ""                      # the name of an app's task
+    is_waiting: bool = False            # the task has released its message, to continue later
+    limit_s: float | None = None
     timer: asyncio.TimerHandle | None = None
 
 
 class WorkerProcess(asyncio.BufferedProtocol):
     """One worker process, which takes at most `jobs_max` jobs. `on_done` is called with each job
     that has ended, and also with each job that the process never started. `on_logged` is
-    PoolLog.forward."""
+    PoolLog.forward. `on_report` gets the reports that are about the whole pool."""
 
     def __init__(self, startup: Startup, jobs_max: float, on_done: Callable[[Job], None],
-                 on_logged: Callable[[channel.Logged, Job | None], float] = lambda *_: 0.0
-                 ) -> None:
+                 on_logged: Callable[[channel.Logged, Job | None], float] = lambda *_: 0.0,
+                 on_report: Callable[["WorkerProcess", Any], None] = lambda *_: None) -> None:
         self.jobs: dict[int, Job] = {}      # by delivery number
         self.jobs_taken = 0
         self.pid = 0
+        self.is_described = False           # its imports and setup have ended
         self._startup = startup
         self._jobs_max = jobs_max
         self._on_done = on_done
         self._on_logged = on_logged
+        self._on_report = on_report
         self._loop = asyncio.get_running_loop()
         self._socket: socket.socket
         self._popen: spawning.Spawned | None = None
@@ -109,12 +115,12 @@ class WorkerProcess(asyncio.BufferedProtocol):
                          daemon=True).start()
         await self._loop.create_connection(lambda: self, sock=ours)
         self._transport.write(channel.encode(self._startup))
-        if not (await asyncio.wait([self._loaded], timeout=limit_s))[0]:
+        if not (await asyncio.wait([self._loaded], timeout=limit_s))[0] and not self.is_described:
             self._kill_group()
             await self.wait()
             raise WorkerKilledError(f"the worker process was not ready after {limit_s:g} s (the "
                                     "start limit), and was killed")
-        loaded = self._loaded.result()
+        loaded = await asyncio.shield(self._loaded)
         if loaded is None:
             died = await self.wait()
             raise type(died)(f"{died} during startup (see stderr for the cause)")
@@ -122,6 +128,10 @@ class WorkerProcess(asyncio.BufferedProtocol):
             await self.wait()
             raise MalformedError(loaded.error)
         self._is_ready = True
+
+    def connect(self, endpoint: Endpoint) -> None:
+        """Answer the report Described."""
+        self._transport.write(channel.encode(endpoint))
 
     async def wait(self) -> WorkerDiedError:
         """Wait until the process has ended, report its remaining jobs, and return how it ended."""
@@ -191,7 +201,7 @@ class WorkerProcess(asyncio.BufferedProtocol):
         pause_s = 0.0
         for report in channel.decode(self._received):
             match report:
-                case (kind, delivery) if type(report) is tuple:
+                case (kind, delivery, *task) if type(report) is tuple:
                     if (job := self.jobs.get(delivery)) is None:
                         pass
                     elif kind in (channel.SUCCEEDED, channel.EXITED):
@@ -199,6 +209,8 @@ class WorkerProcess(asyncio.BufferedProtocol):
                         self._note_finished(job, ACK, "", None)
                     else:
                         job.started = self._loop.time()
+                        if task:
+                            job.task, job.limit_s = task
                         self._set_timer(job, CANCEL_S if kind == channel.STARTED_ASYNC else 0.0)
                 case channel.Logged(delivery):
                     if self._startup.concurrency == 1:      # also from the threads of a job
@@ -206,6 +218,9 @@ class WorkerProcess(asyncio.BufferedProtocol):
                     pause_s = self._on_logged(report, self.jobs.get(delivery))
                 case channel.Loaded():
                     self._loaded.set_result(report)
+                case channel.Described() | channel.Deployed():
+                    self.is_described |= isinstance(report, channel.Described)
+                    self._on_report(self, report)
                 case channel.Blocker(delivery):
                     self._kill_overdue(self.jobs.get(delivery))
                 case _ if (job := self.jobs.get(report.delivery)) is not None:
@@ -218,7 +233,7 @@ class WorkerProcess(asyncio.BufferedProtocol):
 
     def send(self, message: LeasedMessage) -> None:
         """Start a job."""
-        job = self.jobs[message.delivery] = Job(message)
+        job = self.jobs[message.delivery] = Job(message, limit_s=self._startup.time_limit_s)
         self.jobs_taken += 1
         self._transport.write(channel.encode(channel.fields_of(message)))
         self._is_retired |= self._transport.is_closing()        # the process has died
@@ -228,6 +243,7 @@ class WorkerProcess(asyncio.BufferedProtocol):
         match report:
             case channel.Settled(_, ending, outcome):
                 job.ending, job.outcome = ending, outcome
+                job.is_waiting = bool(job.task) and ending.verb == "release"
                 job.message.note_end()
             case channel.Finished(_, ending, trace, result):
                 self._note_finished(job, ending, trace, result)
@@ -254,10 +270,10 @@ class WorkerProcess(asyncio.BufferedProtocol):
     # --- the time limit
 
     def _set_timer(self, job: Job, extra_s: float) -> None:
-        if (limit_s := self._startup.time_limit_s) is not None:
+        if job.limit_s is not None:
             if job.timer is not None:
                 job.timer.cancel()
-            job.timer = self._loop.call_later(limit_s + extra_s, self._on_overdue)
+            job.timer = self._loop.call_later(job.limit_s + extra_s, self._on_overdue)
 
     def _on_overdue(self) -> None:
         """Kill the process. If it has several jobs, first ask whether one blocks the others."""
@@ -271,9 +287,9 @@ class WorkerProcess(asyncio.BufferedProtocol):
 
     def _kill_overdue(self, blocker: Job | None) -> None:
         """Kill the process. Only the blocker, or else the overdue jobs, use up an attempt."""
-        due = self._loop.time() - (self._startup.time_limit_s or 0.0)
         for job in self.jobs.values():
-            if job is blocker or blocker is None and job.started is not None and job.started <= due:
+            if job is blocker or (blocker is None and job.started is not None and job.limit_s
+                                  and job.started + job.limit_s <= self._loop.time()):
                 job.ending = job.ending or TIME_LIMIT
         self.kill(_BYSTANDER)
 

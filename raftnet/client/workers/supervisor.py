@@ -8,16 +8,18 @@ function was called with it.
 import asyncio
 import contextlib
 import math
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from typing import Any, NamedTuple
 
+from raftnet.client.base import ClientBase
 from raftnet.client.blocking.stopping import END_S
 from raftnet.client.calls.retrying import PAUSE_S_MAX, PAUSE_S_MIN
 from raftnet.client.core.clocks import clock
+from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.values.checks import queue_name
 from raftnet.client.values.endings import Ending
 from raftnet.client.workers import forwarding
-from raftnet.client.workers.channel import Program, Startup
+from raftnet.client.workers.channel import Deployed, Described, Program, Startup
 from raftnet.client.workers.cluster import Cluster
 from raftnet.client.workers.gathering import Gathering
 from raftnet.client.workers.intake import Intake
@@ -30,7 +32,7 @@ from raftnet.client.workers.process import (
     WorkerProcess,
 )
 from raftnet.client.workers.settling import Settling
-from raftnet.errors import MalformedError
+from raftnet.errors import ErrorCode, MalformedError, RaftnetError, RefusedError
 
 _TICK_S = 1.0
 _STARTS_MAX = 5             # attempts, if a new pool's process is killed each time
@@ -46,7 +48,7 @@ _UNTOUCHED = Ending("release")
 class Options(NamedTuple):
     """The checked arguments of a pool. Functions are packed by functions.py."""
 
-    queues: list[str]
+    queues: list[str]       # if empty, those of the app, or else the default queue
     function: str | bytes
     setup: str | bytes | None
     processes: int
@@ -58,6 +60,7 @@ class Options(NamedTuple):
     max_jobs: int | None
     burst: bool
     start_limit_s: float | None
+    client_for: Callable[[Endpoint], ClientBase] | None
 
 
 class Supervisor:
@@ -66,12 +69,10 @@ class Supervisor:
     def __init__(self, options: Options, program: Program, cluster: Cluster, log: PoolLog) -> None:
         self._options = options
         self._program = program
-        self._cluster = cluster
         self._log = log
-        self._intake = Intake(cluster, options.queues, options.processes, options.lease_s,
-                              options.burst, self._spawn, self._capacity, log.warn)
-        self._settling = Settling(cluster, log, self._spawn, self._intake,
-                                  Gathering() if options.prefetch <= options.concurrency else None)
+        self._use(cluster, [])      # until the first process has described its app
+        self._is_serving = self._is_deployed = False
+        self._chores: list[asyncio.Task[None]] = []     # they continue during the shutdown
         self._processes: list[WorkerProcess] = []
         self._orphans = Orphans()
         self._tasks: set[asyncio.Task[None]] = set()
@@ -81,6 +82,15 @@ class Supervisor:
         self._hurried = asyncio.Event()
         self._error: BaseException | None = None        # the first that ended a task
 
+    def _use(self, cluster: Cluster, app_queues: list[str]) -> None:
+        options, log = self._options, self._log
+        self._cluster = cluster
+        self._queues = options.queues or app_queues or ["default"]
+        self._intake = Intake(cluster, self._queues, options.processes, options.lease_s,
+                              options.burst, self._spawn, self._capacity, log.warn)
+        self._settling = Settling(cluster, log, self._spawn, self._intake,
+                                  Gathering() if options.prefetch <= options.concurrency else None)
+
     def stop(self, hurry: bool = False) -> None:
         """Start no more jobs. With `hurry`, do not wait for the running ones either."""
         self._stopping.set()
@@ -89,14 +99,12 @@ class Supervisor:
 
     async def run(self) -> None:
         """Run until `stop`, or the end of a burst. Raises the error that ended the pool."""
-        connecting = self._spawn(self._connect())
-        chores = [self._spawn(chore) for chore in (
-            self._intake.extend_leases(), self._tick(), self._watch_stalls())]
-        self._tasks.difference_update(chores)       # they continue during the shutdown
+        self._connecting = self._spawn(self._connect())
+        self._add_chores(self._tick())
         await self._stopping.wait()
-        connecting.cancel()
+        self._connecting.cancel()
         await self._shut_down()
-        for task in chores:
+        for task in self._chores:
             task.cancel()
         self._settling.abandon()
         if self._error is not None:
@@ -108,6 +116,10 @@ class Supervisor:
         self._tasks.add(task)
         task.add_done_callback(self._on_task_done)
         return task
+
+    def _add_chores(self, *chores: Coroutine[Any, Any, None]) -> None:
+        self._chores += map(self._spawn, chores)
+        self._tasks.difference_update(self._chores)
 
     def _on_task_done(self, task: "asyncio.Task[None]") -> None:
         self._tasks.discard(task)
@@ -121,8 +133,35 @@ class Supervisor:
             if "," in queue:
                 self._log.warn(f"{queue!r} is the name of one queue: to serve several, repeat -q, "
                                "or pass a list of names in Python")
-        await self._cluster.connect(queue_name(self._options.queues[0]))
-        self._spawn(self._keep_process())       # one first, so that a problem is reported once
+        try:
+            if self._options.client_for is None:
+                await self._cluster.connect(queue_name(self._queues[0]))
+        except RefusedError as error:       # a token may have rights only for the app's queues
+            if self._options.queues or error.code != ErrorCode.FORBIDDEN:
+                raise
+        self._spawn(self._keep_process(True))       # one first, so that a problem is reported once
+
+    def _on_report(self, process: WorkerProcess, report: Described | Deployed) -> None:
+        if isinstance(report, Deployed):
+            self._is_deployed = True
+            if report.error:
+                self._error = self._error or RaftnetError(report.error)
+                self.stop()
+        elif not self._stopping.is_set():
+            self._connecting.cancel()       # for an earlier process, which was killed
+            self._connecting = self._spawn(self._serve(process, report))
+
+    async def _serve(self, process: WorkerProcess, app: Described) -> None:
+        """Choose the cluster and the queues, and let the first process continue."""
+        if not self._is_serving:
+            client_for = self._options.client_for
+            self._use(Cluster(client_for(app.endpoint), self._log) if client_for and app.endpoint
+                      else self._cluster, app.queues)
+            if client_for or not self._options.queues:
+                await self._cluster.connect(queue_name(self._queues[0]))
+            self._is_serving = True
+            self._add_chores(self._intake.extend_leases(), self._watch_stalls())
+        process.connect(self._cluster.endpoint)
 
     async def _tick(self) -> None:
         while True:
@@ -200,9 +239,9 @@ class Supervisor:
 
     # --- processes
 
-    async def _keep_process(self) -> None:
+    async def _keep_process(self, is_first: bool = False) -> None:
         """Run one process after another, until the pool stops."""
-        process = await self._start_initial()
+        process = await self._start_initial(is_first)
         if process is None:
             return
         self._note_started()
@@ -228,7 +267,7 @@ class Supervisor:
                     await asyncio.wait_for(self._stopping.wait(), pause_s)
                 pause_s = min(2 * pause_s, PAUSE_S_MAX)
             try:
-                process = await self._start()
+                process = await self._start(is_first)
             except (WorkerDiedError, MalformedError) as error:
                 self._note_failure(error)
                 self._log.warn(f"cannot restart a worker process: {error}; retrying")
@@ -243,14 +282,14 @@ class Supervisor:
             raise WorkerDiedError(f"no worker process has been able to start for {FAILING_S:g} s, "
                                   f"so the pool ends: {error}")
 
-    async def _start_initial(self) -> WorkerProcess | None:
+    async def _start_initial(self, is_first: bool) -> WorkerProcess | None:
         """Start a process, retrying if it is killed. Any other failure ends the pool."""
         for _ in range(_STARTS_MAX - 1):
             try:
-                return await self._start()
+                return await self._start(is_first)
             except WorkerKilledError as error:
                 self._log.warn(f"{error}; retrying")
-        return await self._start()
+        return await self._start(is_first)
 
     def _note_started(self) -> None:
         self._started += 1
@@ -260,17 +299,20 @@ class Supervisor:
                 self._spawn(self._keep_process())
         if self._started == options.processes and not self._stopping.is_set():
             noun = "worker" if self._started == 1 else "workers"
-            self._log.tell(f"started {self._started} {noun} on {', '.join(options.queues)}")
+            self._log.tell(f"started {self._started} {noun} on {', '.join(self._queues)}")
 
-    async def _start(self) -> WorkerProcess | None:
-        """Return a process that is ready, or None if the pool stops first."""
+    async def _start(self, is_first: bool) -> WorkerProcess | None:
+        """Return a process that is ready, or None if the pool stops first. The replacement of the
+        first process deploys the app only if that is still to be done."""
         if self._stopping.is_set():
             return None
         options, cluster = self._options, self._cluster
+        endpoint = cluster.endpoint if self._is_serving or not options.client_for else None
         process = WorkerProcess(
             Startup(options.function, options.setup, options.concurrency, options.time_limit_s,
-                    self._program, cluster.endpoint, cluster.timeout_s, forwarding.levels()),
-            options.max_jobs or math.inf, self._on_job_done, self._log.forward)
+                    self._program, endpoint, cluster.timeout_s, forwarding.levels(),
+                    is_first and not self._is_deployed),
+            options.max_jobs or math.inf, self._on_job_done, self._log.forward, self._on_report)
         self._processes.append(process)
         watching = asyncio.create_task(self._report_slow_start(process))
         try:
@@ -288,7 +330,7 @@ class Supervisor:
     async def _report_slow_start(self, process: WorkerProcess) -> None:
         began = clock()
         await asyncio.sleep(SLOW_START_S)
-        while True:
+        while not process.is_described:
             self._log.warn(f"worker process {process.pid} is still in its imports or setup after "
                            f"{clock() - began:.0f} s; --start-limit replaces one that hangs")
             await asyncio.sleep(_SLOW_AGAIN_S)

@@ -11,18 +11,21 @@ import socket
 import sys
 import traceback
 from collections.abc import Callable, Iterator
+from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
 from raftnet.client.client import Client
 from raftnet.client.values.endings import ACK, Ending, ending_after, is_request
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.values.results import JobResult
-from raftnet.client.workers import forwarding, functions, isolation
+from raftnet.client.workers import deploying, forwarding, functions, isolation
+from raftnet.client.workers.application import Application
 from raftnet.client.workers.channel import (
     EXITED,
     STARTED,
     SUCCEEDED,
     Channel,
+    Described,
     Finished,
     Loaded,
     Settled,
@@ -35,6 +38,10 @@ from raftnet.wire.queueresults import Outcome
 
 if TYPE_CHECKING:
     from raftnet.client.workers.asyncjobs import AsyncJobs
+
+_NAME_MAX = 100             # characters of a task's name in the log
+_SPARE_THREADS = 32         # asyncio's default executor has at most so many
+_RUNNERS = ("raftnet", "asyncio", "concurrent", "contextlib")       # packages that call a task
 
 
 def main() -> None:
@@ -66,12 +73,22 @@ def _serve(channel: Channel, startup: Startup) -> None:
     try:
         function = _load(startup)
         functions.check_signature(function)
+        app = function if isinstance(function, Application) else None
         is_async = _is_async(function, startup.concurrency)
+        endpoint = startup.endpoint
+        if startup.is_first:
+            channel.send(Described([], None) if app is None else Described(
+                list(map(str.__str__, app.queues)), None if endpoint else app.endpoint))
+            endpoint = next(iter(channel))
     except MalformedError as error:
         channel.send(Loaded(str(error)))
         return
     forwarding.adopt(startup.log_levels or {})
-    with Client(startup.endpoint, startup.timeout_s) as client:
+    with Client(endpoint, startup.timeout_s) as client:
+        if app is not None:
+            app.attach(client)
+        if startup.is_first:
+            deploying.deploy(app, channel)
         worker = _Worker(channel, client, function, startup)
         with contextlib.closing(worker):
             worker.run(is_async)
@@ -93,6 +110,8 @@ def _load(startup: Startup) -> Function:
 
 def _is_async(function: Function, concurrency: int) -> bool:
     """Return whether to call the function inside the event loop."""
+    if isinstance(function, Application):
+        return concurrency > 1
     if inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(
             type(function).__call__):
         return True
@@ -105,6 +124,13 @@ def _is_async(function: Function, concurrency: int) -> bool:
                          "or use more processes instead")
 
 
+def _from_task(frames: TracebackType | None) -> TracebackType | None:
+    """Return the traceback from the user's first frame on, or None if it has none."""
+    while frames and str(frames.tb_frame.f_globals.get("__name__")).split(".")[0] in _RUNNERS:
+        frames = frames.tb_next
+    return frames
+
+
 class _Worker:
     """The jobs of this process."""
 
@@ -113,7 +139,8 @@ class _Worker:
         self._channel = channel
         self._client = client
         self._function = function
-        self._time_limit_s = startup.time_limit_s
+        self._app = function if isinstance(function, Application) else None
+        self._startup = startup
         self._signals = isolation.SignalCounter() if startup.log_levels is not None else None
         self._signals_before: dict[int, int] = {}       # by the delivery number of a running job
         self._async_jobs: AsyncJobs | None = None
@@ -122,7 +149,7 @@ class _Worker:
         if is_async:
             jobs = self._on_loop()
             self._channel.send(Loaded())
-            jobs.serve(self._function, self._receive())
+            jobs.serve(self._app.run_async if self._app else self._function, self._receive())
             return
         self._channel.send(Loaded())
         for message in self._receive():
@@ -137,7 +164,9 @@ class _Worker:
     def _on_loop(self) -> "AsyncJobs":
         if self._async_jobs is None:
             from raftnet.client.workers.asyncjobs import AsyncJobs  # slow to load
-            self._async_jobs = AsyncJobs(self._channel, self._time_limit_s, self._finish)
+            threads = None if self._app is None else self._startup.concurrency + _SPARE_THREADS
+            self._async_jobs = AsyncJobs(self._channel, self._startup.time_limit_s, threads,
+                                         self._report_start, self._finish)
         return self._async_jobs
 
     def _receive(self) -> Iterator[Any]:
@@ -153,8 +182,20 @@ class _Worker:
                 self._signals_before[message.delivery] = self._signals.count()
             yield message
 
+    def _report_start(self, kind: int, message: LeasedMessage) -> float | None:
+        """Report that a job starts, and return its time limit."""
+        if self._app is None or self._startup.log_levels is None:
+            self._channel.send((kind, message.delivery))
+            return self._startup.time_limit_s
+        name, own_s = self._app.describe(message)
+        name = name[:_NAME_MAX]
+        limit_s = self._startup.time_limit_s if own_s is None else float(own_s)
+        self._channel.send((kind, message.delivery,
+                            name if name.isprintable() else ascii(name)[1:-1][:_NAME_MAX], limit_s))
+        return limit_s
+
     def _call(self, message: LeasedMessage) -> None:
-        self._channel.send((STARTED, message.delivery))
+        self._report_start(STARTED, message)
         try:
             found = self._function(message)
         except BaseException as error:  # noqa: BLE001  # sys.exit() must not end the process
@@ -187,7 +228,8 @@ class _Worker:
             self._channel.send((SUCCEEDED, message.delivery))
             return
         if error is not None:           # drop our own frame; the exception may be immutable
-            BaseException.with_traceback(error, error.__traceback__ and error.__traceback__.tb_next)
+            frames = error.__traceback__ and error.__traceback__.tb_next
+            BaseException.with_traceback(error, self._app and _from_task(frames) or frames)
         ending = ending or ending_after(error, with_place=True)
         is_failure = error is not None and not is_request(error) and ending.verb != "release"
         trace = "".join(traceback.format_exception(error)) if is_failure else ""

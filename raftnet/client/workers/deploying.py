@@ -1,0 +1,32 @@
+"""Applies an app's settings and schedules, in the first worker process of a pool.
+
+Rules: the first attempt ends before any job starts. If it fails because of an outage, a thread
+repeats it while the jobs run, so that one unreachable shard does not stop the queues of the others.
+"""
+
+import logging
+import time
+
+from raftnet.client.calls.retrying import PAUSE_S_MAX, PAUSE_S_MIN, is_transient
+from raftnet.client.core.logs import NAME
+from raftnet.client.workers.application import Application
+from raftnet.client.workers.channel import Channel, Deployed
+from raftnet.client.workers.isolation import start_thread
+from raftnet.errors import NoAnswerError, RaftnetError, RefusedError
+
+
+def deploy(app: Application | None, channel: Channel, pause_s: float = 0.0) -> None:
+    """Make one attempt after the pause. Send Deployed, or start a thread for the next attempt."""
+    time.sleep(pause_s)
+    try:
+        if app is not None:
+            app.deploy()
+    except RaftnetError as error:
+        text = f"cannot apply the app's settings and schedules: {error}"
+        if isinstance(error, NoAnswerError | RefusedError) and is_transient(error):
+            logging.getLogger(NAME).warning("%s; retrying in the background", text)
+            start_thread(deploy, (app, channel, min(2 * pause_s or PAUSE_S_MIN, PAUSE_S_MAX)))
+        else:
+            channel.send(Deployed(text))
+    else:
+        channel.send(Deployed())

@@ -1,0 +1,135 @@
+"""A pool that serves an app: its queues, its cluster, its deployment, and each task's name and time
+limit."""
+
+import json
+import logging
+import os
+import unittest
+from unittest import mock
+
+from raftnet.client import Client, MalformedError
+from raftnet.client.workers import process
+from raftnet.security.secret import read_secret
+from tests.client import faketls
+from tests.client.fakenode import FakeCluster
+from tests.support.secretfiles import secret_file
+from tests.workers import apps
+from tests.workers.pools import PoolCase
+
+APP = "tests.workers.apps:app"
+
+
+def call(job, limit_s=None, name=None):
+    return json.dumps([name or job, limit_s, job])
+
+
+class AppCase(PoolCase):
+    def work(self, *words, **variables):
+        """Return the exit status and the log of a burst."""
+        with mock.patch.dict(os.environ, variables):
+            status, _, err = self.run_words("work", APP, "--burst", "--processes=1", *words)
+        return status, err
+
+    def outcomes(self):
+        return {job["task"]: job.get("reason", job["outcome"]) for job in self.logged()}
+
+
+class Starting(AppCase):
+    def test_the_apps_queues_are_served_and_it_is_deployed_once(self):
+        for name in ("shop", "jobs", "default"):
+            self.client.queue(name).enqueue_batch([call("report")] * 2)
+        self.client.work(apps.app, processes=2, max_jobs=2, burst=True)
+        self.assertCountEqual(self.seen(), ["shop", "jobs"] * 2)
+        self.assertEqual(self.client.queue("deployed").size().messages, 1)
+
+    def test_options_override_the_apps_queues_and_cluster(self):
+        for name in ("shop", "other"):
+            self.client.queue(name).enqueue(call("report"))
+        status, _ = self.work("-q", "other", "-s", self.leader.address, CLUSTER="raftnet://broken")
+        self.assertEqual((status, self.seen()), (0, ["other"]))
+
+    def other_node(self):
+        cluster = FakeCluster(b"o" * 16)
+        self.addCleanup(cluster.close)
+        return cluster.node()
+
+    def test_the_apps_cluster_replaces_the_default_one(self):
+        node = self.other_node()
+        with Client(node.address) as other:
+            other.queue("shop").enqueue_batch([call("report")] * 2)
+            self.assertEqual(self.work("--max-jobs=1", CLUSTER=node.address)[0], 0)
+            self.assertEqual(other.queue("seen").size().messages, 2)
+        self.assertEqual(self.follower.connections, [])
+
+    def test_the_secret_applies_to_the_apps_cluster(self):
+        node = self.other_node()
+        tokens = faketls.secure(node, read_secret(secret_file()))
+        self.assertEqual(self.work("--secret", str(secret_file()), CLUSTER=node.address)[0], 0)
+        self.assertTrue(tokens)
+
+    def test_a_refused_deployment_ends_the_pool_before_any_job(self):
+        self.queue.enqueue(call("report"))
+        status, err = self.work("-s", self.leader.address, DEPLOY="refused")
+        self.assertRegex(err, r"\A\w+: cannot apply the app's settings .*no right to configure\n\Z")
+        self.assertEqual((status, self.reasons("jobs")), (1, {call("report"): []}))
+
+    def test_a_deployment_outlasts_an_outage_and_its_worker(self):
+        self.enterContext(mock.patch.dict(os.environ, DEPLOY="busy"))
+        self.queue.enqueue_batch([call("crash"), call("report")])
+        self.start_pool(APP)
+        self.assertEqual(self.next_seen(), "jobs")
+        self.assertIn("try later; retrying in the background", self.records[0].getMessage())
+        self.client.queue("go").enqueue("")
+        self.until(self.client.queue("deployed").dequeue, "it is deployed")
+
+    def test_a_task_or_a_wrong_name_instead_of_the_app(self):
+        for function, text in ((apps.report, "^report is a single task.*pass the task's app"),
+                               ("tests.workers.apps:report", "apps:report is a single task"),
+                               ("tests.workers.apps:ap", "no function ap; .*available apps: app$")):
+            with self.subTest(function), self.assertRaisesRegex(MalformedError, text):
+                self.client.work(function)
+
+
+class Tasks(AppCase):
+    def test_the_log_names_the_task(self):
+        self.burst(call("log"), call("crash"), call("wait"), call("log", name="a\nb" + "c" * 999),
+                   function=APP)
+        long_name = "a\\nb" + "c" * 96
+        self.assertEqual(self.outcomes(), {"log": "done", "wait": "waiting", long_name: "done",
+                                           "crash": "the worker process exited with status 3"})
+        own = next(record for record in self.records if hasattr(record, "in_job"))
+        self.assertEqual((own.getMessage(), own.in_job["task"]),
+                         ("jobs: log, message 1: from the task", "log"))
+        (waiting,) = (record for record in self.records if "wait" in record.getMessage())
+        self.assertRegex(waiting.getMessage(), r"^jobs: wait, message 3, attempt 1, .*: waiting$")
+        self.assertEqual(waiting.levelno, logging.INFO)
+
+    def test_each_concurrent_job_has_a_thread(self):
+        self.burst(*[call("meet")] * apps.MEETING, function=APP, concurrency=apps.MEETING)
+        self.assertEqual([job["outcome"] for job in self.logged()], ["done"] * apps.MEETING)
+
+    def test_a_tasks_time_limit_needs_none_of_the_pool(self):
+        self.burst(call("await_forever", 0.05), call("hang", 0.05), function=APP)
+        self.assertEqual(self.outcomes(), {"await_forever": "time limit", "hang": "time limit"})
+
+    def test_a_tasks_time_limit_may_be_longer(self):
+        self.enterContext(mock.patch.object(process, "CANCEL_S", 600))
+        for concurrency in (1, 3):
+            self.records.clear()
+            self.burst(call("outlast", 600), call("await_outlast", 600), call("await_forever"),
+                       function=APP, time_limit_s=0.05, concurrency=concurrency)
+            self.assertEqual(self.outcomes(), {"outlast": "done", "await_outlast": "done",
+                                               "await_forever": "time limit"})
+
+    def test_an_overdue_thread_ends_its_process_but_only_it_uses_an_attempt(self):
+        self.enterContext(mock.patch.multiple(process, CANCEL_S=0.05, _PROBE_S=600))
+        self.queue.enqueue_batch([call("hang", name="bystander"), call("hang", 0.05)])
+        self.start_pool(APP, concurrency=2)
+        self.until(lambda: len(self.logged()) == 2, "both jobs have ended")
+        self.assertEqual(self.reasons(), {call("hang", 0.05): ["time limit"]})
+        self.assertEqual({job["task"]: job["outcome"] for job in self.logged()},
+                         {"bystander": "retry", "hang": "dead-lettered"})
+
+
+if __name__ == "__main__":
+    unittest.main()
