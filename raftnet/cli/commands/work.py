@@ -49,6 +49,8 @@ COMMANDS = Commands()
              "imports and setup take longer (default: no limit, but a warning after 20s)"),
     argument("--burst", action="store_true",
              help="exit when the queues have no ready messages and no job is running"),
+    argument("--reload", action="store_true", help="restart the workers when one of their source "
+             "files changes; for development"),
     argument("--lease", metavar="TIME", type=kinds.lease, default=30.0, help="if this machine "
              "dies, its messages are redelivered after this time; the pool extends its leases, so "
              "a job can take longer (default: 30s)"),
@@ -64,7 +66,7 @@ COMMANDS = Commands()
              "terminal on a terminal, otherwise file)"),
     at_prompt=False, shows_progress=False,
     examples=("work tasks:send_mail -q mail",
-              "work shop:app",
+              "work shop:app --reload",
               "work tasks:run -q mail -q bills --time-limit 5m",
               "work tasks:fetch -q pages --concurrency 100",
               "work shop.jobs:run --setup django:setup --burst"))
@@ -87,7 +89,8 @@ def work(client: Client, arguments: argparse.Namespace, output: Output) -> int:
         arguments.processes, arguments.lease, arguments.prefetch, arguments.grace,
         time_limit_s=arguments.time_limit, concurrency=arguments.concurrency,
         max_jobs=arguments.max_jobs, setup=arguments.setup, burst=arguments.burst,
-        start_limit_s=arguments.start_limit, client_for=None if arguments.servers else client_for)
+        start_limit_s=arguments.start_limit, reload=arguments.reload,
+        client_for=None if arguments.servers else client_for)
     with printed_log(output.stderr, arguments.log_format, arguments.quiet):
         try:
             pool.run()

@@ -25,6 +25,7 @@ A worker process, and what both sides use:
     functions.py    passing a function to it
     application.py  the interface of an app of raftnet.tasks, which can replace that function
     deploying.py    applies the app's settings and schedules
+    reloading.py    finds the source files that --reload watches
     signals.py      Ctrl-C and SIGTERM
     child.py        the worker process of a pool that is still running an earlier release
 """

@@ -54,6 +54,14 @@ class Startup(NamedTuple):
     # By logger name. None from a pool of an earlier release, which cannot read Logged and EXITED.
     log_levels: dict[str, int] | None = None
     is_first: bool = False          # the process sends Described and Deployed
+    reports_imports: bool = False
+
+
+class Imported(NamedTuple):
+    """The process is about to read this version of a source file."""
+
+    path: str
+    version: object
 
 
 class Described(NamedTuple):

@@ -19,9 +19,10 @@ from raftnet.client.workers.channel import Program
 from raftnet.client.workers.cluster import Cluster
 from raftnet.client.workers.functions import Function, describe_program, pack
 from raftnet.client.workers.log import PoolLog
+from raftnet.client.workers.reloading import POLL_S, Sources
 from raftnet.client.workers.signals import Signals
 from raftnet.client.workers.supervisor import Options, Supervisor
-from raftnet.errors import MalformedError
+from raftnet.errors import MalformedError, NoAnswerError, RaftnetError
 
 PROCESSES_MAX = 1_000
 QUEUES_MAX = 1_000
@@ -33,6 +34,7 @@ class WorkerPool:
     """The pool that Queue.work runs, with the same arguments. `messages` is a Queue, a list of
     the Queues of one client, or a Client, which stands for the default queues of Client.work. With
     `client_for`, an app that names its cluster is served there, with the client that this returns.
+    With `reload`, the pool starts again when a source file of its workers changes.
 
     `run` returns after a signal, or after `stop`, which any thread may call. `signal` is the number
     of the first signal, or 0."""
@@ -41,7 +43,7 @@ class WorkerPool:
                  lease_s: Time = 30.0, prefetch: int = 1, grace_s: Time = 8.0, *,
                  time_limit_s: Time | None = None, concurrency: int = 1,
                  max_jobs: int | None = None, setup: Function | str | None = None,
-                 burst: bool = False, start_limit_s: Time | None = None,
+                 burst: bool = False, start_limit_s: Time | None = None, reload: bool = False,
                  client_for: Callable[[Endpoint], ClientBase] | None = None) -> None:
         queues = list(messages) if isinstance(messages, Sequence) else [messages]
         if not 1 <= len(queues) <= QUEUES_MAX:
@@ -66,6 +68,7 @@ class WorkerPool:
             burst=bool(burst),
             start_limit_s=_limit(start_limit_s, "start_limit_s"),
             client_for=client_for)
+        self._main = self._reload if reload else self._supervise
         self._is_stopped = self._is_hurried = False
         self._running: tuple[asyncio.AbstractEventLoop, Supervisor] | None = None
         self._error: BaseException | None = None
@@ -105,18 +108,41 @@ class WorkerPool:
     def _run(self, program: Program, done: threading.Event) -> None:
         try:
             with contextlib.closing(PoolLog()) as log:
-                asyncio.run(self._supervise(program, log))
+                asyncio.run(self._main(program, log))
         except BaseException as error:  # noqa: BLE001  # `run` raises it
             self._error = error
         finally:
             done.set()
 
-    async def _supervise(self, program: Program, log: PoolLog) -> None:
-        supervisor = Supervisor(self._options, program, Cluster(self._client, log), log)
+    async def _supervise(self, program: Program, log: PoolLog,
+                         sources: Sources | None = None) -> None:
+        supervisor = Supervisor(self._options, program, Cluster(self._client, log), log, sources)
         self._running = asyncio.get_running_loop(), supervisor
         if self._is_stopped:
             supervisor.stop(self._is_hurried)
         await supervisor.run()
+
+    async def _reload(self, program: Program, pool_log: PoolLog) -> None:
+        """Run the pool again after each change of a source file."""
+        sources = Sources()
+        while not self._is_stopped:
+            is_restart, path = bool(sources), ""
+            sources.refresh()
+            running = asyncio.create_task(self._supervise(program, pool_log, sources))
+            while not (await asyncio.wait([running], timeout=POLL_S))[0]:
+                if not path and self._running and (path := sources.changed()):
+                    pool_log.tell(f"{path} has changed; restarting the workers")
+                    self._running[1].stop()
+            error = running.exception()
+            if isinstance(error, NoAnswerError) and is_restart:
+                pool_log.warn(f"{error}; retrying")
+            elif isinstance(error, RaftnetError) and sources and type(error) is not NoAnswerError:
+                sources.add_folders()
+                pool_log.warn(f"{error}; waiting for a source file to change")
+                while not (sources.changed() or self._is_stopped):
+                    await asyncio.sleep(POLL_S)
+            elif error or not path:
+                return running.result()
 
 
 def _wait(done: threading.Event) -> None:

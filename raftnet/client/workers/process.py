@@ -218,7 +218,7 @@ class WorkerProcess(asyncio.BufferedProtocol):
                     pause_s = self._on_logged(report, self.jobs.get(delivery))
                 case channel.Loaded():
                     self._loaded.set_result(report)
-                case channel.Described() | channel.Deployed():
+                case channel.Described() | channel.Deployed() | channel.Imported():
                     self.is_described |= isinstance(report, channel.Described)
                     self._on_report(self, report)
                 case channel.Blocker(delivery):

@@ -18,7 +18,7 @@ from raftnet.client.core.clocks import clock
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.values.checks import queue_name
 from raftnet.client.values.endings import Ending
-from raftnet.client.workers import forwarding
+from raftnet.client.workers import channel, forwarding
 from raftnet.client.workers.channel import Deployed, Described, Program, Startup
 from raftnet.client.workers.cluster import Cluster
 from raftnet.client.workers.gathering import Gathering
@@ -66,7 +66,9 @@ class Options(NamedTuple):
 class Supervisor:
     """One run of a pool. Create it inside its event loop."""
 
-    def __init__(self, options: Options, program: Program, cluster: Cluster, log: PoolLog) -> None:
+    def __init__(self, options: Options, program: Program, cluster: Cluster, log: PoolLog,
+                 sources: dict[str, object] | None) -> None:
+        self._sources = sources
         self._options = options
         self._program = program
         self._log = log
@@ -141,8 +143,10 @@ class Supervisor:
                 raise
         self._spawn(self._keep_process(True))       # one first, so that a problem is reported once
 
-    def _on_report(self, process: WorkerProcess, report: Described | Deployed) -> None:
-        if isinstance(report, Deployed):
+    def _on_report(self, process: WorkerProcess, report: Any) -> None:
+        if isinstance(report, channel.Imported) and self._sources is not None:
+            self._sources.setdefault(*report)
+        elif isinstance(report, Deployed):
             self._is_deployed = True
             if report.error:
                 self._error = self._error or RaftnetError(report.error)
@@ -311,7 +315,7 @@ class Supervisor:
         process = WorkerProcess(
             Startup(options.function, options.setup, options.concurrency, options.time_limit_s,
                     self._program, endpoint, cluster.timeout_s, forwarding.levels(),
-                    is_first and not self._is_deployed),
+                    is_first and not self._is_deployed, self._sources is not None),
             options.max_jobs or math.inf, self._on_job_done, self._log.forward, self._on_report)
         self._processes.append(process)
         watching = asyncio.create_task(self._report_slow_start(process))

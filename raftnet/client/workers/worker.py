@@ -33,6 +33,7 @@ from raftnet.client.workers.channel import (
     message_of,
 )
 from raftnet.client.workers.functions import Function
+from raftnet.client.workers.reloading import report_imports
 from raftnet.errors import MalformedError
 from raftnet.wire.queueresults import Outcome
 
@@ -70,6 +71,8 @@ def _run(descriptor: int, wait_for_pool: Callable[[], object]) -> None:
 def _serve(channel: Channel, startup: Startup) -> None:
     if startup.log_levels is not None:
         forwarding.forward(channel, startup.log_levels[""])
+    if startup.reports_imports:
+        report_imports(channel)
     try:
         function = _load(startup)
         functions.check_signature(function)
