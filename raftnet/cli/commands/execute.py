@@ -37,6 +37,7 @@ operations, with their optional fields:
   {"ack": RECEIPT}                   "result" (any JSON; one receipt only)
   {"nack": RECEIPT}                  "delay": S or "backoff",
                                      "reason" (truncated to 255 bytes)
+  {"release": RECEIPT}               "delay" (a nack that uses no attempt)
   {"reject": RECEIPT}                "reason"
   {"extend": RECEIPT, "seconds": S}
   {"put": KEY, "value": TEXT}        "ttl"
@@ -52,7 +53,7 @@ operations, with their optional fields:
   {"cancel": QUEUE, "ids": [ID, ...]}
   {"promote": QUEUE, "ids": [ID, ...]}
 
-The operations ack, nack, reject and extend also accept a list of receipts.
+Operations on a RECEIPT also accept a list of receipts.
 One transaction can purge, lease, cancel and promote at most 10000 messages in
 total.
 

@@ -13,7 +13,7 @@ from raftnet.client.values.receipts import note_outcomes
 from raftnet.client.values.settings import normalized
 from raftnet.client.values.times import to_seconds
 
-_LEASE_VERBS: tuple[Verb | Literal["extend"], ...] = ("ack", "nack", "reject", "extend")
+_LEASE_VERBS: tuple[Verb | Literal["extend"], ...] = ("ack", "nack", "release", "reject", "extend")
 
 
 def execute(caller: CallerState, operations: list[dict], when: list[dict] | None) -> Steps[list]:

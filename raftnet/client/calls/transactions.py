@@ -32,7 +32,7 @@ _MACHINE = MachineConfig()
 _PRIORITY_MAX = _MACHINE.priorities - 1
 # The least that one item of a field's list adds to a command.
 _ITEM_BYTES_MIN = {"messages": 4, "json": 3, "dedup": 1, "ids": 8,
-                   "ack": 16, "nack": 16, "reject": 16, "extend": 16}
+                   "ack": 16, "nack": 16, "release": 16, "reject": 16, "extend": 16}
 Reader = Callable[[int, bytes], object]     # (status, payload) -> the operation's outcome
 
 
@@ -217,6 +217,11 @@ def _nack(receipts, delay=0, reason="") -> tuple[bytes, Reader]:
                                      reason_text(reason)), _read_outcomes
 
 
+def _release(receipts, delay=0) -> tuple[bytes, Reader]:
+    delay_ms = bounded_milliseconds(delay, "delay", "delay_ms_max")
+    return queuecommands.encode_release(_receipts(receipts), delay_ms), _read_outcomes
+
+
 def _reject(receipts, reason="") -> tuple[bytes, Reader]:
     return queuecommands.encode_reject(_receipts(receipts), reason_text(reason)), _read_outcomes
 
@@ -297,6 +302,7 @@ _VERBS = {
     "lease": (_lease, ("count", "consumer"), ("seconds",)),
     "ack": (_ack, ("result",), ()),
     "nack": (_nack, ("delay", "reason"), ()),
+    "release": (_release, ("delay",), ()),
     "reject": (_reject, ("reason",), ()),
     "extend": (_extend, (), ("seconds",)),
     "put": (_put, ("value", "json", "ttl"), ()),

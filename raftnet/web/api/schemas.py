@@ -121,6 +121,7 @@ _OPERATIONS: list[Schema] = [
     _exactly({"ack": _RECEIPTS}), _exactly({"ack": _RECEIPT, "result": {}}),
     _exactly({"nack": _RECEIPTS}, {"delay": {"anyOf": [_DELAY, {"const": "backoff"}]},
                                    "reason": _TEXT}),
+    _exactly({"release": _RECEIPTS}, {"delay": _DELAY}),
     _exactly({"reject": _RECEIPTS}, {"reason": _TEXT}),
     _exactly({"extend": _RECEIPTS, "seconds": _LEASE}),
     _exactly({"put": _NAME, "value": _TEXT}, {"ttl": _TTL}),
