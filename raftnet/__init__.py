@@ -33,9 +33,13 @@ WEB_COMMAND = "python3 tools/dashboard.py" if IS_CHECKOUT else "raftnet web"
 TYPE_CHECKING = False       # type checkers take it as true; importing `typing` is slow
 if TYPE_CHECKING:
     from raftnet.client import *
+    from raftnet.tasks import App as App
 else:
     def __getattr__(name):
-        """Return a public name of raftnet.client, which is loaded only then."""
+        """Return App, or a public name of raftnet.client. Their modules are loaded only then."""
+        if name == "App":
+            from raftnet.tasks import App
+            return App
         if name[:1].isupper() or name == "unwrap_sqs":      # any other may be a submodule
             import raftnet.client
             if name in raftnet.client.__all__:

@@ -38,7 +38,8 @@ CLIENT_USERS = ("raftnet.cli.", "raftnet.web.", "raftnet.report.", "raftnet.zatt
 # of the library.
 EXECUTOR_TYPE = "if TYPE_CHECKING:\n    from raftnet.machine.executor import Executor"
 NAMING_THE_CLIENT = ("raftnet", "raftnet.client.values.receipts")
-DEFERRED_CLIENT = re.compile(r"(?m)^( +)(from raftnet\.client import .*|import raftnet\.client)$")
+DEFERRED_CLIENT = re.compile(r"(?m)^( +)(from raftnet\.(client|tasks) import .*"
+                             r"|import raftnet\.client)$")
 
 # What each part may import of the project, itself included. A part is the longest prefix here.
 _GROUND = {"raftnet", "raftnet.errors", "raftnet.config"}

@@ -16,6 +16,7 @@ from raftnet.errors import ErrorCode, MalformedError, RaftnetError, RefusedError
 
 FULL_DELAY_S = 2.0          # before a job is retried that failed because the nodes' memory is full
 _PATH_BYTES_MAX = 80        # two paths must leave room for the exception in a reason
+_TASK_CALLERS = ("raftnet.", "asyncio.threads.", "concurrent.futures.thread.", "contextlib.")
 
 Verb = Literal["ack", "nack", "release", "reject"]
 
@@ -136,10 +137,14 @@ def _causes(error: BaseException) -> Iterator[BaseException]:
 
 
 def _reason_with_place(error: BaseException) -> str:
-    """Name the line that raised. If it is in another file than the job, also name the job's."""
+    """Name the line that raised. If it is in another file than the job, also name the job's. The
+    frames of raftnet are left out if raftnet.tasks has called the job."""
     import traceback  # slow to load; only workers get here, and worker.py has loaded it
-    frames = [(frame.f_code.co_filename, line)
-              for frame, line in traceback.walk_tb(error.__traceback__)]
+    found = [(f"{frame.f_globals.get('__name__')}.", frame.f_code.co_filename, line)
+             for frame, line in traceback.walk_tb(error.__traceback__)]
+    is_task = any(module.startswith("raftnet.tasks.") for module, _, _ in found[:1])
+    frames = [(path, line) for module, path, line in found
+              if not (is_task and module.startswith(_TASK_CALLERS))]
     if not frames:
         return reason_of(error)
     own = next(frame for frame in reversed(frames) if frame[0] == frames[0][0])

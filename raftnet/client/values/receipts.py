@@ -88,6 +88,11 @@ class _Leased(_Taken):
         return format_receipt(self.id, self.delivery)
 
     @property
+    def is_job(self) -> bool:
+        """Whether a result is stored for it. True if an older node has not said."""
+        return self._keep_ms != 0
+
+    @property
     def _taker(self) -> Any:
         if self.client is None:
             raise MalformedError(f"message {self.id} is not attached to a client in this process: "

@@ -1,0 +1,227 @@
+"""App: declares tasks, enqueues calls, and runs the messages that a worker pool gives it."""
+
+import asyncio
+import contextlib
+import functools
+import inspect
+import sys
+from collections.abc import Callable, Coroutine, Iterable, Iterator
+from datetime import tzinfo
+from typing import TYPE_CHECKING, Any, ParamSpec, Protocol, TypeVar, Unpack, overload
+
+from raftnet.client import Client, Endpoint, LeasedMessage, MalformedError, Reject
+from raftnet.client.core.endpoint import SecretFiles
+from raftnet.client.values.checks import milliseconds, queue_name
+from raftnet.client.values.times import Time
+from raftnet.client.workers.application import Application
+from raftnet.tasks.calls import Call, Operation, TaskOptions, listed, merged, read_body
+from raftnet.tasks.connection import Connection
+from raftnet.tasks.deployment import Deployment
+from raftnet.tasks.run import Definition, Hook, Run, active
+from raftnet.tasks.signatures import Signature
+from raftnet.tasks.task import AsyncTask, BaseTask, Task, TaskJob
+
+if TYPE_CHECKING:
+    from raftnet.tasks.testing import TestCluster
+
+Parameters = ParamSpec("Parameters")
+Result = TypeVar("Result")
+_KEEP_S = 3600
+_NOT_A_TASK = 'the message is not a task: expected JSON such as {"task": "mail", "args": ["ada"]}'
+
+
+class _Decorator(Protocol):
+    @overload
+    def __call__(self, function: Callable[Parameters, Coroutine[Any, Any, Result]],  # type: ignore
+                 /) -> AsyncTask[Parameters, Result]: ...
+    @overload
+    def __call__(self, function: Callable[Parameters, Result], /) -> Task[Parameters, Result]: ...
+
+
+class App(Application):
+    """A set of tasks, which `raftnet work MODULE:APP` serves. It connects on first use.
+
+    `name`: the default queue of its tasks.
+    `servers`, `timeout_s`, `secret`: as for Client.
+    `around`: each task runs inside the context manager `hook(current())` of each hook.
+    """
+
+    def __init__(self, name: str = "default", servers: list[str] | str | Endpoint | None = None,
+                 timeout_s: Time | None = None, *, secret: SecretFiles = None,
+                 around: Iterable[Hook] = ()) -> None:
+        queue_name(name)
+        self.name, self.around = name, list(around)
+        self.__module__ = sys._getframe(1).f_globals.get("__name__", "")    # for pickle
+        self._names_cluster = servers is not None or secret is not None
+        self._own = Connection(lambda: Client(servers, timeout_s, secret=secret))
+        self._given: Connection | None = None       # by a worker or a test
+        self._definitions: dict[str, Definition] = {}
+        self._task_queues = {name}
+        self._deployment = Deployment(name)
+
+    def __reduce__(self) -> str:
+        """Let worker processes import the app, as they import a function."""
+        for name, value in vars(sys.modules[self.__module__]).items():
+            if value is self:
+                return name
+        raise MalformedError("the app is not a variable of the module that creates it")
+
+    @property
+    def connection(self) -> Connection:
+        """The cluster of the worker or test, or else the one that the arguments name."""
+        if self._given is not None:
+            return self._given
+        run = active.get()
+        return self._own if run is None or self._names_cluster else run.connection
+
+    @property
+    def client(self) -> Client:
+        """The blocking client that the app uses."""
+        return self.connection.client
+
+    # --- declaring
+
+    @overload
+    def task(self, function: Callable[Parameters, Coroutine[Any, Any, Result]],  # type: ignore
+             /) -> AsyncTask[Parameters, Result]: ...
+    @overload
+    def task(self, function: Callable[Parameters, Result], /) -> Task[Parameters, Result]: ...
+    @overload
+    def task(self, /, *, name: str | None = None, retries: int | None = None,
+             time_limit: Time | None = None, **options: Unpack[TaskOptions]) -> _Decorator: ...
+
+    def task(self, function: Any = None, /, *, name: Any = None, retries: Any = None,
+             time_limit: Any = None, **options: Any) -> Any:
+        """Declare a task, as `@app.task` or `@app.task(queue="mail", retries=5)`.
+
+        `name`: unique in the app (default: the function's name).
+        `retries`: an exception after this many retries makes a dead letter.
+        `time_limit`: replaces the pool's time limit.
+        `queue`, `priority`, `ttl`: as for Queue.enqueue. `keep`: how long results are stored.
+        """
+        if function is None:
+            return functools.partial(self.task, name=name, retries=retries, time_limit=time_limit,
+                                     **options)
+        name = _checked_name(function, name, retries, options)
+        if name in self._definitions:
+            raise MalformedError(f"two tasks are named {name}: give one of them name=")
+        if time_limit is not None and not milliseconds(time_limit, "time_limit"):
+            raise MalformedError("time_limit must be a time above 0, or None for the pool's limit")
+        definition = Definition(
+            function, Signature(function, name), _is_async(function), retries,
+            time_limit and milliseconds(time_limit, "time_limit") / 1000)
+        task: BaseTask[..., Any] = (AsyncTask if definition.is_async else Task)(
+            self, function, name, definition.signature,
+            {"queue": self.name, "keep": _KEEP_S, **options})       # type: ignore[typeddict-item]
+        self._definitions[name] = definition
+        self._task_queues.add(task.options["queue"])
+        return task
+
+    def configure(self, queue: str | None = None, /, **settings: int | Time) -> None:
+        """Declare a queue of the app (default: its own), with settings of Queue.configure. A pool
+        applies them when it starts."""
+        self._deployment.configure(self.name if queue is None else queue, settings)
+
+    def schedule(self, call: Call[Any], *, every: Time | None = None, cron: str | None = None,
+                 zone: str | tzinfo | None = None, name: str | None = None) -> None:
+        """Declare a periodic call, with a rule as for Queue.schedule. Its runs never overlap. Two
+        schedules of one task need a `name`."""
+        self._deployment.schedule(call, name, every, cron, zone)
+
+    # --- enqueueing
+
+    def enqueue(self, calls: Iterable[Call[Result]]) -> list[TaskJob[Result]]:
+        """Enqueue all of the calls or none."""
+        found, operations = self._transaction(calls)
+        return self._jobs(found, self.client.execute(operations)) if found else []
+
+    async def aenqueue(self, calls: Iterable[Call[Result]]) -> list[TaskJob[Result]]:
+        """`enqueue` for asyncio."""
+        found, operations = self._transaction(calls)
+        return self._jobs(found, await self.connection.awaited(
+            lambda client: client.execute(operations))) if found else []
+
+    def _transaction(self, calls: Iterable[Call[Any]]) -> tuple[list[Call[Any]], list[Operation]]:
+        found, now = listed(calls), self.connection.now()
+        return found, merged(call.operation(now) for call in found)
+
+    def _jobs(self, calls: list[Call[Any]], ids: list[list[int]]) -> list[TaskJob[Any]]:
+        return [TaskJob(call.options["queue"], id, self, call.signature)
+                for call, id in zip(calls, (id for some in ids for id in some), strict=True)]
+
+    @contextlib.contextmanager
+    def testing(self) -> Iterator["TestCluster"]:
+        """Replace the cluster with one in this process, whose time passes only in its `run`."""
+        from raftnet.tasks.testing import TestCluster  # loads the nodes' state machine
+        earlier = self._given
+        with contextlib.closing(TestCluster(self)) as cluster:
+            self._given = cluster
+            try:
+                self.deploy()
+                yield cluster
+            finally:
+                self._given = earlier
+
+    # --- in a worker process
+
+    @property
+    def queues(self) -> list[str]:
+        return sorted(self._task_queues | self._deployment.queues)
+
+    @property
+    def endpoint(self) -> Endpoint | None:
+        return self._own.client.endpoint if self._names_cluster else None
+
+    def attach(self, client: Client) -> None:
+        self._given = Connection(lambda: client)
+
+    def deploy(self) -> None:
+        self._deployment.apply(self.client, self.queues)
+
+    def find(self, name: str) -> Definition:
+        """Return the task that a message names. After a LookupError the message is retried, because
+        a newer worker may have the task."""
+        if name not in self._definitions:
+            raise LookupError(f"this worker has no task {name!r:.100}")
+        return self._definitions[name]
+
+    def describe(self, message: LeasedMessage) -> tuple[str, float | None]:
+        name = (read_body(message.data) or {"task": ""})["task"]
+        task = self._definitions.get(name)
+        return name, None if task is None else task.time_limit_s
+
+    def __call__(self, message: LeasedMessage) -> object:
+        run = self._run_of(message)
+        return run.call_async() if run.task.is_async else run.call()
+
+    async def run_async(self, message: LeasedMessage) -> object:
+        run = self._run_of(message)
+        return await (run.call_async() if run.task.is_async else asyncio.to_thread(run.call))
+
+    def _run_of(self, message: LeasedMessage) -> Run:
+        if (body := read_body(message.data)) is None:
+            raise Reject(_NOT_A_TASK)
+        return Run(self.find(body["task"]), message, body, self.connection, self.around,
+                   self._definitions)
+
+
+def _checked_name(function: Any, name: Any, retries: Any, options: dict[str, Any]) -> str:
+    if not callable(function):
+        raise TypeError(f"a task must be a function, not {function!r:.100}: pass options by name, "
+                        'as in @app.task(name="mail")')
+    name = getattr(function, "__name__", None) if name is None else name
+    if not isinstance(name, str) or not name:
+        raise TypeError(f"the task {function!r:.100} needs a name: pass name= with a string")
+    if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+        raise TypeError(f"{name} is a generator, so a call would not run its body: remove yield")
+    if unknown := options.keys() - TaskOptions.__annotations__.keys():
+        raise TypeError(f"{name}: unknown option {min(unknown)}: a task's options are name, "
+                        f"retries, time_limit, {', '.join(TaskOptions.__annotations__)}")
+    if retries is not None and (type(retries) is not int or retries < 0):
+        raise TypeError(f"{name}: retries must be a non-negative integer, not {retries!r:.100}")
+    return name
+
+
+def _is_async(function: Any) -> bool:
+    return inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(
+        type(function).__call__)

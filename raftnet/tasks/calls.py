@@ -1,0 +1,124 @@
+"""Call: a task with its arguments and options, and its message (docs/tasks.md, The message format).
+"""
+
+import itertools
+import json
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Any, Generic, TypedDict, TypeVar
+
+from raftnet.client import ErrorCode, RefusedError
+from raftnet.client.values.options import Tag
+from raftnet.client.values.times import Time
+from raftnet.tasks import tracing
+from raftnet.tasks.signatures import Signature
+
+Result_co = TypeVar("Result_co", covariant=True)
+Operation = dict[str, Any]      # of Client.execute
+CALLS_MAX = 10_000              # in one transaction
+OPERATIONS_MAX = 990            # leaves room for a job's own operations
+CALLS_LIMIT = "calls_max"       # the `limit` of the error
+
+_encode = json.JSONEncoder(ensure_ascii=False, allow_nan=False).encode
+
+
+class TaskOptions(TypedDict, total=False):
+    """The options that a task sets for all of its calls."""
+
+    queue: str
+    priority: int
+    ttl: Time
+    keep: Time
+
+
+class Options(TaskOptions, total=False):
+    """The options of one call. `at` replaces `delay`."""
+
+    delay: Time
+    at: datetime
+    group: Tag | None
+    dedup: Tag | None
+
+
+@dataclass(frozen=True)
+class Call(Generic[Result_co]):
+    """The result of Task.bind: a task's name with its arguments as JSON values. Two calls are equal
+    if these are, whatever their options."""
+
+    task: str
+    args: list[Any]
+    kwargs: dict[str, Any]
+    options: Options = field(default_factory=Options, compare=False, repr=False)
+    signature: Signature | None = field(default=None, compare=False, repr=False)
+
+    def body(self, **more: object) -> bytes:
+        """Return the message, with these further fields."""
+        fields = {"task": self.task, "args": self.args, "kwargs": self.kwargs, **more}
+        return dumps({name: value for name, value in fields.items() if value})
+
+    def delay(self, now: float) -> Time:
+        """Return the delay if the call is enqueued at this Unix time."""
+        at = self.options.get("at")
+        return self.options.get("delay", 0) if at is None else max(at.timestamp() - now, 0.0)
+
+    def operation(self, now: float, **more: object) -> Operation:
+        """Return the enqueue for a transaction, in the current trace."""
+        options = self.options
+        dedup = options.get("dedup")
+        return {"enqueue": options["queue"], "messages": [self.body(**more, **tracing.outgoing())],
+                "priority": options.get("priority", 0), "delay": self.delay(now),
+                "ttl": options.get("ttl", 0), "keep": options.get("keep", 0),
+                "group": options.get("group"), "dedup": None if dedup is None else [dedup]}
+
+
+def dumps(value: object) -> bytes:
+    """Return JSON in UTF-8, with escapes for lone surrogates."""
+    return _encode(value).encode("utf-8", "backslashreplace")
+
+
+def read_body(data: bytes) -> dict[str, Any] | None:
+    """Return the fields of a task's message, or None if it is not one."""
+    try:
+        body = json.loads(data)
+    except (ValueError, RecursionError):
+        return None
+    is_task = (type(body) is dict and type(body.get("task")) is str
+               and type(body.setdefault("args", [])) is list
+               and type(body.setdefault("kwargs", {})) is dict)
+    return body if is_task else None
+
+
+def listed(calls: Iterable[Call[Result_co]]) -> list[Call[Result_co]]:
+    """Return the calls of one transaction. Raises TypeError, and RefusedError for too many."""
+    if not isinstance(calls, Iterable):
+        raise TypeError(f"expected a list of calls, not {type(calls).__name__}: write "
+                        "[task.bind(...), ...]")
+    found = list(itertools.islice(calls, CALLS_MAX + 1))
+    for call in found:
+        if not isinstance(call, Call):
+            raise TypeError(f"expected a call, not {type(call).__name__}: write task.bind(...)")
+    _check_count(len(found), CALLS_MAX, "calls")
+    return found
+
+
+def merged(operations: Iterable[Operation]) -> list[Operation]:
+    """Join neighbouring enqueues that have equal options. Raises RefusedError for too many."""
+    def kind(operation: Operation) -> Operation:
+        return operation | {"messages": None, "dedup": operation["dedup"] is None}
+
+    found = []
+    for _, some in itertools.groupby(operations, kind):
+        same = list(some)
+        found.append(same[0] | {name: [item for each in same for item in each[name]]
+                                for name in ("messages", "dedup") if same[0][name]})
+    _check_count(sum(len(operation["messages"]) for operation in found), CALLS_MAX, "calls")
+    _check_count(len(found), OPERATIONS_MAX, "calls with different options")
+    return found
+
+
+def _check_count(count: int, most: int, what: str) -> None:
+    if count > most:
+        raise RefusedError(ErrorCode.TOO_LARGE, f"at most {most} {what} can be enqueued at once: "
+                           "split them into several lists, or let each call handle several items",
+                           limit=CALLS_LIMIT)

@@ -1,0 +1,46 @@
+"""Connection: the clients and the clock of an app. testing.py replaces all of them."""
+
+import asyncio
+import functools
+import time
+from collections.abc import AsyncGenerator, Callable
+from typing import Any, TypeVar
+
+from raftnet.client import AsyncClient, Client
+
+Result = TypeVar("Result")
+
+
+class Connection:
+    """A blocking client, which is created on first use, and an AsyncClient for each event loop."""
+
+    def __init__(self, connect: Callable[[], Client]) -> None:
+        self._connect = connect
+        self._by_loop: dict[asyncio.AbstractEventLoop,
+                            tuple[AsyncClient, AsyncGenerator[None, None]]] = {}
+
+    @functools.cached_property
+    def client(self) -> Client:
+        return self._connect()
+
+    def now(self) -> float:
+        """Return the Unix time."""
+        return time.time()
+
+    async def awaited(self, request: Callable[[Client], Result]) -> Result:
+        """Send a request with this event loop's AsyncClient, which has the methods of Client."""
+        loop = asyncio.get_running_loop()
+        if loop not in self._by_loop:
+            for old in [old for old in list(self._by_loop) if old.is_closed()]:
+                self._by_loop.pop(old, None)
+            client = AsyncClient(self.client.store_endpoint, self.client.timeout_s)
+            self._by_loop[loop] = client, _closing(client)
+            await anext(self._by_loop[loop][1])
+        send: Callable[[Any], Any] = request
+        return await send(self._by_loop[loop][0])
+
+
+async def _closing(client: AsyncClient) -> AsyncGenerator[None, None]:
+    """Close the client when its loop shuts down, which closes all asynchronous generators."""
+    async with client:
+        yield

@@ -1,0 +1,188 @@
+"""Run: one delivery of a task's message. It calls the function, and decides how the job ends.
+
+A job without steps, follow-ups or a parent leaves its message to the pool, which acknowledges many
+at once. Any other job settles its message itself, in one transaction with all that depends on it.
+"""
+
+import asyncio
+import contextlib
+import contextvars
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from raftnet.client import LeasedMessage, Outcome, RaftnetError
+from raftnet.client.values.endings import ending_after, is_request
+from raftnet.client.values.results import as_json
+from raftnet.tasks import children, tracing
+from raftnet.tasks.calls import Operation, merged
+from raftnet.tasks.checkpoints import Checkpoints, Leaving, TaskError
+from raftnet.tasks.connection import Connection
+from raftnet.tasks.signatures import Signature
+
+
+@dataclass(frozen=True, slots=True)
+class RunningJob:
+    """The result of `current()`. `attempt` starts at 1, and a wait does not raise it. `tick` is the
+    planned Unix time if a schedule has enqueued the job."""
+
+    task: str
+    id: int
+    queue: str
+    attempt: int
+    tick: int | None = None
+
+
+@dataclass(frozen=True)
+class Definition:
+    """What a worker knows about a task. `retries` and `time_limit_s` are None if it sets none."""
+
+    function: Callable[..., Any]
+    signature: Signature
+    is_async: bool
+    retries: int | None = None
+    time_limit_s: float | None = None
+
+
+_POLL_S = 0.01
+Hook = Callable[[RunningJob], contextlib.AbstractContextManager[Any]]
+active: contextvars.ContextVar["Run | None"] = contextvars.ContextVar("raftnet task", default=None)
+
+
+class Run:
+    """One run of a job. Creating it raises TypeError if the arguments do not fit the function.
+
+    `follow_ups` are the enqueues of `then`, and `with_ack` any other operations for the transaction
+    that acknowledges the message."""
+
+    def __init__(self, task: Definition, message: LeasedMessage, body: dict[str, Any],
+                 connection: Connection, hooks: Sequence[Hook],
+                 known: Mapping[str, Definition]) -> None:
+        self.task, self.message, self.body, self.connection = task, message, body, connection
+        self.known = known      # the app's tasks, by name
+        self.store = Checkpoints(message)
+        self.follow_ups: list[Operation] = []
+        self.with_ack: list[Operation] = []
+        self._hooks = hooks
+        self._parent = body["parent"] if isinstance(body.get("parent"), str) else None
+        self._args, self._kwargs = task.signature.decode_arguments(body["args"], body["kwargs"])
+
+    @property
+    def job(self) -> RunningJob:
+        message, tick = self.message, str(self.body.get("tick"))
+        is_time = tick.isascii() and tick.isdigit() and len(tick) < 20
+        return RunningJob(self.body["task"], message.id, message.queue, message.deliveries,
+                          int(tick) if is_time else None)
+
+    def call(self) -> object:
+        """Run a plain task. Returns the result if the pool has to acknowledge the message."""
+        if self._parent and self._drop_orphan():
+            return None
+        value = None
+        try:
+            with self._running():
+                value = self.task.function(*self._args, **self._kwargs)
+            return self._end(value)
+        except (Exception, SystemExit) as error:
+            self._fail(error)
+            raise
+
+    async def call_async(self) -> object:
+        """Run an async task in the same way. Requests are sent from threads."""
+        if self._parent and await asyncio.to_thread(self._drop_orphan):
+            return None
+        value = None
+        try:
+            with self._running():
+                value = await self.task.function(*self._args, **self._kwargs)
+            while self.store.wait_s is not None and self.store.open:
+                await asyncio.sleep(_POLL_S)        # else a parallel step would be repeated
+            return self._end(value) if self._is_plain else await asyncio.to_thread(self._end, value)
+        except (Exception, SystemExit) as error:
+            await asyncio.to_thread(self._fail, error)
+            raise
+
+    @property
+    def _is_plain(self) -> bool:
+        return not (self.store.is_used or self.follow_ups or self.with_ack or self._parent)
+
+    def _drop_orphan(self) -> bool:
+        with self._stopping():
+            if children.is_orphan(self.store, self._parent or ""):
+                children.drop(self.store)
+        return self.message.settled
+
+    @contextlib.contextmanager
+    def _running(self) -> Iterator[None]:
+        """Enter the hooks. They do not see a wait, and cannot hide a failed checkpoint."""
+        with contextlib.ExitStack() as stack:
+            stack.callback(active.reset, active.set(self))
+            stack.enter_context(self._stopping())
+            if tracing.is_needed(self.body):
+                stack.enter_context(tracing.incoming(self.message, self.body))
+            for hook in self._hooks:
+                stack.enter_context(hook(self.job))
+            with self._stopping():
+                try:
+                    yield
+                except SystemExit as error:     # the pool would acknowledge the message alone
+                    if self.store.is_used or self.follow_ups or self.with_ack:
+                        raise RuntimeError("a task with steps or follow-ups called sys.exit(): "
+                                           "return instead") from error
+                    raise
+
+    @contextlib.contextmanager
+    def _stopping(self) -> Iterator[None]:
+        """Stop Leaving, and raise the error of a failed checkpoint even if the task caught it."""
+        try:
+            yield
+        except Leaving:
+            pass
+        except BaseExceptionGroup as group:     # from a TaskGroup
+            if (others := group.split(Leaving)[1]) is not None:
+                raise others from None
+        if self.store.failure is not None:
+            raise self.store.failure
+
+    def _end(self, value: object) -> object:
+        if self.store.wait_s is not None:
+            with self._stopping():
+                children.release(self.store)
+            return None
+        result = self._encoded(value) if self.message.is_job else None
+        if self._is_plain:
+            return result
+        with self._stopping(), self.store.guarded():
+            request = children.take_request(self.message) if self._parent else []
+            found = self.store.execute([
+                *request, {"ack": self.message, "result": result}, *self.with_ack,
+                *merged(self.follow_ups),
+                *([{"delete": self.store.key}] if self.store.is_used else [])])
+            children.wake(self.message, found[0] if request else None)
+        return None
+
+    def _encoded(self, value: object) -> object:
+        try:
+            result = self.task.signature.encode_result(value)
+            if result is not None:
+                as_json(result)         # checks its size
+        except (TypeError, RaftnetError) as error:
+            raise TaskError(str(error)) from None
+        return result
+
+    def _fail(self, error: BaseException) -> None:
+        """Make the job a dead letter after its last retry, and wake the parent of a dead child. In
+        all other cases, and if a request fails here, the pool settles the message."""
+        message, retries = self.message, self.task.retries
+        if message.settled or isinstance(error, SystemExit) and error.code in (0, None):
+            return
+        verb, delay_s, reason = ending_after(error, with_place=True)
+        is_last = (verb == "nack" and retries is not None and message.deliveries > retries
+                   and not is_request(error) and error is not self.store.failure)
+        if verb == "release" or not (is_last or self._parent):
+            return
+        with contextlib.suppress(RaftnetError):
+            outcome = (message.reject(reason) if is_last or verb == "reject"
+                       else message.nack(delay_s, reason))
+            if self._parent and outcome == Outcome.DEAD_LETTERED:
+                children.wake(message, message.client.execute(children.take_request(message))[0])

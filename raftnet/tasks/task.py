@@ -1,0 +1,157 @@
+"""Task and AsyncTask, which `@app.task` returns, and TaskJob, their handle on an enqueued call."""
+
+import copy
+import functools
+from collections.abc import Callable, Coroutine
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Any, Generic, ParamSpec, Protocol, Self, TypeVar, Unpack
+
+from raftnet.client import Client, Job, JobProgress
+from raftnet.client.values.checks import milliseconds, queue_name
+from raftnet.client.values.times import Time
+from raftnet.tasks import tracing
+from raftnet.tasks.calls import Call, Options
+from raftnet.tasks.connection import Connection
+from raftnet.tasks.signatures import Signature
+
+Parameters = ParamSpec("Parameters")
+Result = TypeVar("Result")
+Result_co = TypeVar("Result_co", covariant=True)
+
+
+class Connected(Protocol):
+    """An App, as far as its tasks need it."""
+
+    @property
+    def connection(self) -> Connection: ...
+
+
+@dataclass(frozen=True)
+class TaskJob(Generic[Result_co]):
+    """An enqueued call. `task.job(id)` finds it again."""
+
+    queue: str
+    id: int
+    _app: Connected = field(repr=False, compare=False)
+    _signature: Signature | None = field(repr=False, compare=False)
+
+    def state(self) -> str:
+        """Return "pending", "done", "failed", or "unknown" if nothing is stored about the job."""
+        return self._of(self._app.connection.client).state()
+
+    def result(self, timeout_s: Time | None = None) -> Result_co:
+        """Wait for the job and return its result. Raises JobError if the job failed, is unknown, or
+        is still pending after `timeout_s`."""
+        return self._restored(self._of(self._app.connection.client).result(timeout_s))
+
+    def progress(self) -> JobProgress:
+        """Return the attempt and the last failure of a pending job."""
+        return self._of(self._app.connection.client).progress()
+
+    def cancel(self) -> bool:
+        """Remove the job's message. Returns False if the job is running or has ended."""
+        return self._of(self._app.connection.client).cancel()
+
+    async def astate(self) -> str:
+        """`state` for asyncio."""
+        return await self._app.connection.awaited(lambda client: self._of(client).state())
+
+    async def aresult(self, timeout_s: Time | None = None) -> Result_co:
+        """`result` for asyncio."""
+        return self._restored(await self._app.connection.awaited(
+            lambda client: self._of(client).result(timeout_s)))
+
+    async def acancel(self) -> bool:
+        """`cancel` for asyncio."""
+        return await self._app.connection.awaited(lambda client: self._of(client).cancel())
+
+    def _of(self, client: Client) -> Job:
+        return client.queue(self.queue).job(self.id)
+
+    def _restored(self, data: Any) -> Any:
+        return data if self._signature is None else self._signature.decode_result(data)
+
+
+class BaseTask(Generic[Parameters, Result]):
+    """The methods that plain and async tasks share."""
+
+    def __init__(self, app: Connected, function: Callable[..., Any], name: str,
+                 signature: Signature, options: Options) -> None:
+        functools.update_wrapper(self, function, updated=())    # type: ignore[arg-type]
+        self.app, self.function, self.name = app, function, name
+        self._signature = signature
+        self.options = checked(options)
+
+    def __repr__(self) -> str:
+        return f"<task {self.name} of the queue {self.options['queue']}>"
+
+    def using(self, **options: Unpack[Options]) -> Self:
+        """Return the same task with other options: queue, priority, ttl, keep, delay or at, group
+        and dedup."""
+        other = copy.copy(self)
+        other.options = self.options | checked(options)
+        if "delay" in options:
+            other.options.pop("at", None)
+        return other
+
+    def bind(self, /, *args: Parameters.args, **kwargs: Parameters.kwargs) -> Call[Result]:
+        """Return a call for `app.enqueue`, `app.schedule`, `gather` or `then`. Raises TypeError if
+        the arguments do not fit the function, or would not arrive as they were sent."""
+        return Call(self.name, *self._signature.encode_arguments(args, kwargs), self.options,
+                    self._signature)
+
+    def enqueue(self, /, *args: Parameters.args, **kwargs: Parameters.kwargs) -> TaskJob[Result]:
+        """Enqueue a call with these arguments, which `bind` checks."""
+        return self.job(self._sender(self.bind(*args, **kwargs))(self.app.connection.client))
+
+    async def aenqueue(self, /, *args: Parameters.args,
+                       **kwargs: Parameters.kwargs) -> TaskJob[Result]:
+        """`enqueue` for asyncio."""
+        return self.job(await self.app.connection.awaited(self._sender(self.bind(*args, **kwargs))))
+
+    def job(self, id: int) -> TaskJob[Result]:
+        """Return the job with this id in the task's queue. This sends no request."""
+        return TaskJob(self.options["queue"], id, self.app, self._signature)
+
+    def _sender(self, call: Call[Result]) -> Callable[[Client], int]:
+        options = self.options
+        return lambda client: client.queue(options["queue"]).enqueue(
+            call.body(**tracing.outgoing()), options.get("priority", 0),
+            call.delay(self.app.connection.now()), options.get("ttl", 0), options.get("dedup"),
+            group=options.get("group"), keep_s=options.get("keep", 0))
+
+
+class Task(BaseTask[Parameters, Result]):
+    """A function that workers can run. Calling it is an ordinary call."""
+
+    def __call__(self, /, *args: Parameters.args, **kwargs: Parameters.kwargs) -> Result:
+        return self.function(*args, **kwargs)
+
+
+class AsyncTask(BaseTask[Parameters, Result]):
+    """An async function that workers can run. Calling it is an ordinary call."""
+
+    def __call__(self, /, *args: Parameters.args,
+                 **kwargs: Parameters.kwargs) -> Coroutine[Any, Any, Result]:
+        return self.function(*args, **kwargs)
+
+
+def checked(options: Options) -> Options:
+    """Return the options with their times in seconds. Raises TypeError or MalformedError."""
+    found: Any = dict(options)
+    if unknown := found.keys() - Options.__annotations__.keys():
+        raise TypeError(f"unknown option {min(unknown)}: a call's options are "
+                        + ", ".join(Options.__annotations__))
+    if "at" in found and "delay" in found:
+        raise TypeError("pass either delay or at, not both")
+    if isinstance(found.get("delay"), datetime):
+        found["at"] = found.pop("delay")
+    if "at" in found and not (isinstance(at := found["at"], datetime)
+                              and at.utcoffset() is not None):
+        raise TypeError(f"at must be a datetime with a time zone, not {found['at']!r:.100}: add "
+                        "one with tzinfo=, or call .astimezone() if it is local time")
+    if "queue" in found:
+        queue_name(found["queue"])
+    return found | {name: milliseconds(found[name], name) / 1000
+                    for name in found.keys() & {"delay", "ttl", "keep"}}

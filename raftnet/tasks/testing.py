@@ -1,0 +1,136 @@
+"""TestCluster: runs an app's tasks in the test's process, with virtual time."""
+
+import asyncio
+import contextlib
+import contextvars
+import inspect
+import time as wall
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, TypeVar
+
+from raftnet.client import Bound, Client, LeasedMessage, Listed
+from raftnet.client.values.checks import milliseconds
+from raftnet.client.values.endings import ACK, Ending, ending_after, is_request
+from raftnet.client.values.times import Time
+from raftnet.client.workers.application import Application
+from raftnet.tasks.calls import Call, read_body
+from raftnet.tasks.checkpoints import TaskError
+from raftnet.tasks.connection import Connection
+from raftnet.tasks.memory import MemoryClient
+
+Result = TypeVar("Result")
+_LEASE_S = 60
+_ALL = 0xFFFF_FFFF
+
+
+class TestCluster(Connection):
+    """The result of `app.testing()`. `client` is its Client, and `now()` its Unix time."""
+
+    __test__ = False        # for pytest
+
+    def __init__(self, app: Application) -> None:
+        self._memory = MemoryClient()
+        super().__init__(lambda: self._memory)
+        self._app = app
+        self._began = wall.time()
+        self._loop = asyncio.Runner(loop_factory=asyncio.new_event_loop)    # of all async tasks
+
+    def now(self) -> float:
+        return self._began + self._memory.time_ms / 1000
+
+    async def awaited(self, request: Callable[[Client], Result]) -> Result:
+        return request(self._memory)
+
+    def close(self) -> None:
+        _outside_any_loop(self._loop.close)
+
+    def queued(self) -> list[Call[Any]]:
+        """Return the calls whose jobs have not ended, oldest first."""
+        return _calls([each for each in self._messages() if not each.origin])
+
+    def dead(self) -> list[Call[Any]]:
+        """Return the calls that have become dead letters, oldest first."""
+        return _calls([each for each in self._messages() if each.origin])
+
+    def run(self, time: Time = 0, raises: bool = True) -> None:
+        """Run every job that is ready or becomes ready within `time`, which passes at once. A
+        task's exception is recorded as in production, and then raised unless `raises` is false.
+        Reject and Retry are not raised."""
+        end_ms = self._memory.time_ms + milliseconds(time, "time")
+        _outside_any_loop(lambda: self._run_until(end_ms, raises))
+
+    def _messages(self) -> list[Listed]:
+        return [each for name, _ in self.client.queues()
+                for each in self.client.queue(name).inspect(_ALL, state="all")[1]]
+
+    def _run_until(self, end_ms: int, raises: bool) -> None:
+        memory = self._memory
+        while True:
+            queues = [name for name, ready in memory.queues() if ready and self._has_tasks(name)]
+            has_run = False
+            for name in queues:
+                for message in memory.queue(name).lease(_LEASE_S):
+                    contextvars.copy_context().run(self._run_job, message, raises)
+                    has_run = True
+            if not has_run:
+                due_ms = min(filter(None, [memory.next_deadline_ms(), end_ms + 1,
+                                           *map(self._rate_due_ms, queues)]))
+                is_over = due_ms > end_ms
+                memory.set_time(min(due_ms, end_ms))
+                if is_over:
+                    return
+
+    def _has_tasks(self, queue: str) -> bool:
+        """Return whether to serve a queue: one of the app's, or one that `using` has named."""
+        return queue in self._app.queues or any(
+            not first.origin and read_body(first.message)
+            for first in self.client.queue(queue).inspect(1)[1])
+
+    def _rate_due_ms(self, queue: str) -> int | None:
+        """Return when to try again if the queue's rate holds its messages back."""
+        found = self.client.queue(queue).describe()
+        if found.bound != Bound.RATE:
+            return None
+        return self._memory.time_ms + max(round(50 / found.settings["rate"]), 1)   # a twentieth
+
+    def _run_job(self, message: LeasedMessage, raises: bool) -> None:
+        try:
+            value = self._app(message)
+            if inspect.iscoroutine(value):
+                value = self._loop.run(value, context=contextvars.copy_context())
+        except (Exception, SystemExit) as error:
+            is_success = isinstance(error, SystemExit) and error.code in (0, None)
+            ending = ending_after(None if is_success else error, with_place=True)
+            if not message.settled:
+                _settle(message, ending)
+            if raises and ending != ACK and (isinstance(error, TaskError) or not is_request(error)):
+                raise
+        else:
+            if not message.settled:
+                message.ack(value)
+
+
+def _settle(message: LeasedMessage, ending: Ending) -> None:
+    if ending == ACK:
+        message.ack()
+    elif ending.verb == "reject":
+        message.reject(ending.reason)
+    else:
+        message.nack(ending.delay_s, ending.reason)
+
+
+def _calls(messages: list[Listed]) -> list[Call[Any]]:
+    bodies = [read_body(each.message) for each in sorted(messages, key=lambda each: each.id)]
+    return [Call(body["task"], body["args"], body["kwargs"]) for body in bodies if body]
+
+
+def _outside_any_loop(function: Callable[[], None]) -> None:
+    """Call the function in this thread, or in another one if an event loop is running here."""
+    loop = None
+    with contextlib.suppress(RuntimeError):
+        loop = asyncio.get_running_loop()
+    if loop is None:
+        return function()
+    with ThreadPoolExecutor(1) as thread:
+        return thread.submit(contextvars.copy_context().run, function).result()
