@@ -6,6 +6,8 @@ second field has all bytes in base64. Times are in seconds or milliseconds, as t
 
 import base64
 import codecs
+import json
+import re
 from collections.abc import Iterable
 from typing import Any
 
@@ -45,6 +47,7 @@ _NAMED: dict[int, type[Overflow] | type[Expired]] = {
     int(Setting.OVERFLOW): Overflow, int(Setting.EXPIRED): Expired}
 _DEAD = b".dead"            # (protocol.md, Leases)
 _ABSENT = KvItem(0, 0, b"")     # stands for a missing key
+_TASK = re.compile(rb'\s{0,99}\{\s{0,99}"task"\s{0,99}:\s{0,99}("(?:[^"\\]|\\.){1,2000}+")')
 _PIECE_BYTES = 64 * 1024        # decoded at once; other threads are blocked meanwhile
 
 
@@ -166,7 +169,18 @@ def inspected_object(message: Inspected, now_ms: int) -> Object:
             "expires_in_ms": max(message.expires_ms - now_ms, 0) if message.expires_ms else None,
             "sent_ms_ago": now_ms - message.sent_ms if message.sent_ms else None,
             **history_object(message, now_ms), **_state_object(message, now_ms),
-            **group_object(message.group), **text_object("text", message.message)}
+            **group_object(message.group), **task_object(message.message),
+            **text_object("text", message.message)}
+
+
+def task_object(body: bytes) -> Object:
+    """Return the field `task` if a body, or its preview, starts with the name of a task."""
+    match = _TASK.match(body)
+    try:
+        name = json.loads(match[1].decode()) if match else ""
+    except ValueError:
+        return {}
+    return {"task": name.encode(errors="backslashreplace").decode()} if name else {}
 
 
 def history_object(message: Inspected, now_ms: int) -> Object:
@@ -188,7 +202,8 @@ def _state_object(message: Inspected, now_ms: int) -> Object:
         lease = lease_object(LeaseUnderWay(message.id, message.delivery, message.due_ms,
                                            message.taken_ms, message.deliveries, message.consumer),
                              now_ms)
-    return {"state": message.state, "retrying": message.retrying, "lease": lease,
+    return {"state": message.state, "retrying": message.retrying, "waiting": message.waiting,
+            "lease": lease,
             "due_in_ms": max(message.due_ms - now_ms, 0) if message.state == "delayed" else None}
 
 

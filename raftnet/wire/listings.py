@@ -28,13 +28,16 @@ class State(IntEnum):
     RETRYING = 4            # delayed after a delivery
     LEASED = 8
     BEHIND = 16
+    WAITING = 32            # released with a delay; RETRYING in a cursor
 
 
-ALL_STATES = sum(State)
+WAITING_SINCE = 5           # the state version that accepts `Query.states` above ALL_STATES
+ALL_STATES = 31             # up to this value of `Query.states`, waiting messages are RETRYING
+TELL_WAITING = 64           # a bit in `Query.states` that selects nothing, but exceeds ALL_STATES
 DELAYED = State.SCHEDULED | State.RETRYING
 WHOLE_BODY, ALL_EVENTS = 0xFFFF_FFFF, 0xFF
 _STATE_NAMES = {State.READY: "ready", State.SCHEDULED: "delayed", State.RETRYING: "delayed",
-                State.LEASED: "leased", State.BEHIND: "behind"}
+                State.LEASED: "leased", State.BEHIND: "behind", State.WAITING: "delayed"}
 _U32, _U64 = struct.Struct(">I"), struct.Struct(">Q")
 _SELECTION = struct.Struct(">BQ")       # states, id
 _POSITION = struct.Struct(">BQQ")
@@ -85,14 +88,15 @@ class Counts(NamedTuple):
 
     def of(self, states: int) -> int:
         """Return the number of messages in these states."""
-        return sum(count for state, count in zip(State, self, strict=True) if state & states)
+        return sum(count for state, count in zip(State, self, strict=False) if state & states)
 
 
 class Listed(InspectedWith):
     """An Inspected message with its state. Times are in ms of replicated time.
 
     state       "ready", "delayed", "leased" or "behind"
-    retrying    whether it is delayed after a delivery
+    retrying    whether it is delayed after a failed delivery
+    waiting     whether it was released with a delay; before state version 5 it is `retrying`
     due_ms      when its delay or its lease ends; otherwise 0
     size        the length of the whole body, of which `message` may be only the start
     delivery, taken_ms, consumer        its lease; otherwise 0, 0 and b""
@@ -100,6 +104,7 @@ class Listed(InspectedWith):
 
     state: str
     retrying: bool
+    waiting: bool = False
     due_ms: int
     size: int
     delivery: int
@@ -115,6 +120,7 @@ class Page(NamedTuple):
     counts: Counts
     following: Position     # the `after` of the next page; START if there is none
     messages: list[Listed]
+    waiting: int = 0        # so many of `counts.retrying` are waiting, if the query asked for that
 
 
 class Waiter(NamedTuple):
@@ -138,7 +144,7 @@ def decode_list_messages(command: bytes) -> Query:
     """Return the arguments of a LIST_MESSAGES."""
     queue, offset = fields.take_name(command)
     (states, message_id), offset = fields.take(_SELECTION, command, offset)
-    if not 1 <= states <= ALL_STATES:
+    if not 1 <= states & ~TELL_WAITING <= sum(State):
         raise MalformedError(f"{states} is not a set of message states")
     find, offset = fields.take_text(command, offset)
     after, offset = _take_position(command, offset)
@@ -151,7 +157,7 @@ def _encode_position(position: Position) -> bytes:
 
 def _take_position(data: bytes, offset: int) -> tuple[Position, int]:
     (state, number, place), offset = fields.take(_POSITION, data, offset)
-    if state and state not in _STATE_NAMES:
+    if state and state not in _STATE_NAMES or state == State.WAITING:
         raise MalformedError(f"{state} is not the state of a message")
     group, offset = fields.take_text(data, offset)
     return Position(state, number, place, group), offset
@@ -163,7 +169,7 @@ def position_of(state: int, priority: int, due_ms: int, delivery: int, place: in
     if state == State.BEHIND:
         return Position(state, 0, place, group)
     number = priority if state == State.READY else delivery if state == State.LEASED else due_ms
-    return Position(state, number, place)
+    return Position(State.RETRYING if state == State.WAITING else state, number, place)
 
 
 def encode_row(inspected: tuple, numbers: tuple[int, ...], consumer: bytes, tags: bytes) -> bytes:
@@ -176,10 +182,11 @@ def encode_row(inspected: tuple, numbers: tuple[int, ...], consumer: bytes, tags
 _NO_TAGS = fields.encode_text(b"") + _U64.pack(0)
 
 
-def encode_page(now_ms: int, counts: Counts, following: Position, rows: list[bytes]) -> bytes:
+def encode_page(now_ms: int, counts: Counts, following: Position, rows: list[bytes],
+                waiting: int | None = None) -> bytes:
     """Return the result of a LIST_MESSAGES."""
     return b"".join((_HEAD.pack(now_ms, *counts), _encode_position(following),
-                     _U32.pack(len(rows)), *rows))
+                     _U32.pack(len(rows)), *rows, b"" if waiting is None else _U64.pack(waiting)))
 
 
 def with_time(page: bytes, now_ms: int) -> bytes:
@@ -196,8 +203,8 @@ def decode_page(payload: bytes) -> Page:
     for _ in range(count):
         row, offset = fields.take_counted(payload, offset)
         messages.append(_decode_row(row))
-    fields.check_end(payload, offset)
-    return Page(now_ms, Counts(*counts), following, messages)
+    (waiting,) = fields.take_rest(_U64, payload, offset) if offset < len(payload) else (0,)
+    return Page(now_ms, Counts(*counts), following, messages, waiting)
 
 
 def _decode_row(row: bytes) -> Listed:
@@ -211,6 +218,7 @@ def _decode_row(row: bytes) -> Listed:
     if state not in _STATE_NAMES:
         raise MalformedError(f"{state} is not the state of a message")
     found.state, found.retrying = _STATE_NAMES[state], state == State.RETRYING
+    found.waiting = state == State.WAITING
     found.position = position_of(state, found.priority, found.due_ms, found.delivery, place,
                                  found.group)
     return found

@@ -79,6 +79,30 @@ class InspectTest(MessagesCase):
                       self.run_on_terminal("inspect", "--id", "6", "--sent")[1])
         self.assertEqual(self.typed("inspect")[1], "4\tpriority 0\tdeliveries 0\tgroup g\tfirst\n")
 
+    def test_a_waiting_job_is_not_retrying(self):
+        self.queue.enqueue("nap")
+        self.client.release(self.queue.lease(600), 90)
+        self.assertEqual(self.typed("inspect --state waiting")[1],
+                         "1\tdelayed\tpriority 0\tdeliveries 0\tdue in 90 s\tnap\n")
+        self.assertIn("1\twaiting\t", self.run_on_terminal("inspect", "--state", "delayed")[1])
+        (found,) = json.loads(self.typed("inspect --id 1 --json")[1])
+        self.assertEqual((found["waiting"], found["retrying"]), (True, False))
+        self.assertEqual(self.typed("inspect --state retrying")[:2], (3, ""))
+
+    def test_a_terminal_and_json_show_the_name_of_a_task(self):
+        names = {b'{"task": "resize", "args": []}': "resize", b'\n{ "task"\t:"a\\"\xc3\xa9"': 'a"é',
+                 b'{"task":"\\u001b[2J\\t\\ud800"}': "\x1b[2J\t\\ud800", b'{"task": 7}': None,
+                 b'{"task": "cut': None, b'{"task": "\xff"}': None, b'{"task": "\\q"}': None,
+                 b'{"task": ""}': None, b'{"a": {"task": "inner"}}': None}
+        self.queue.enqueue_batch(list(names))
+        for more in ("", "--state all"):
+            found = json.loads(self.typed(f"inspect --json {more}")[1])
+            self.assertEqual([each.get("task") for each in found], list(names.values()))
+            out = self.run_on_terminal("inspect", *more.split())[1]
+            self.assertEqual(re.findall("\ttask ([^\t]*)", out),
+                             ["resize", 'a"é', r"\x1b[2J\t\ud800"])
+            self.assertNotIn("\ttask ", self.typed(f"inspect {more} -n 1")[1])
+
     def test_an_id_is_found_in_any_state_and_among_the_dead_letters(self):
         self.fill()
         found = [json.loads(self.typed(f"inspect --json --id {number}")[1])[0]

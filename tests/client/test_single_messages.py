@@ -55,6 +55,32 @@ class SingleMessagesTest(unittest.TestCase):
         self.assertEqual((page[4].consumer, page[4].delivery), (b"w", 1))
         self.assertEqual(len(self.cluster.entries), written)
 
+    def test_a_waiting_job_is_not_retrying_even_after_a_failure(self):
+        self.fill()
+        self.queue.promote(2)
+        leased = {each.id: each for each in self.queue.lease(60, 9)}
+        self.client.release([leased[2], leased[7]], 40)
+        leased[3].nack(50, "Timeout")
+        for state, ids in (("waiting", [2, 7]), ("retrying", [3]), ("scheduled", [6]),
+                           ("delayed", [2, 7, 3, 6])):
+            self.assertEqual(self.ids(state=state), ids)
+        _, page = self.queue.inspect(2, state="waiting")
+        self.assertEqual((page.after, page.counts), (None, Counts(0, 3, 1, 1, 2)))
+        self.assertEqual(page.by_state, {"ready": 0, "scheduled": 1, "retrying": 1, "leased": 1,
+                                         "behind": 2, "waiting": 2})
+        self.assertEqual(self.ids(state="waiting", after=2), [7])
+        self.assertEqual(self.queue.job(2).progress(),
+                         (1, "KeyError", "it is waiting, and runs again within 40s"))
+
+    def test_a_cluster_of_state_version_4_lists_a_waiting_job_as_retrying(self):
+        self.cluster.machine.state_version = 4
+        self.queue.enqueue("nap")
+        self.client.release(self.queue.lease(60), 40)
+        self.assertEqual([self.ids(state=state) for state in ("all", "retrying")], [[1], [1]])
+        self.assertEqual(self.queue.job(1).progress().text, "attempt 1 is due in 40s")
+        with self.assertRaisesRegex(RefusedError, "'waiting' needs state version 5"):
+            self.ids(state="waiting")
+
     def test_selections(self):
         self.fill()
         for options, ids in (

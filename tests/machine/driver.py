@@ -9,7 +9,7 @@ from itertools import chain
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.machine.contents.expiring import ExpiringSet
 from raftnet.machine.contents.groups import was_delivered
-from raftnet.machine.contents.message import Message
+from raftnet.machine.contents.message import Message, Waiting
 from raftnet.machine.contents.queue import Level, Queue
 from raftnet.machine.machine import Applied, Machine
 from raftnet.machine.paging.pager import Pager
@@ -92,7 +92,8 @@ def contents_of(machine: Machine) -> tuple:
         dedup = queue.dedup.by_id if queue.dedup else {}
         queues.append((
             name, ready_of(queue),
-            [(due_ms, fields_of(message)) for due_ms, _, message in queue.delayed or ()],
+            [(due_ms, fields_of(message), type(message) is Waiting)
+             for due_ms, _, message in queue.delayed or ()],
             [((lease.delivery, lease.deadline_ms, lease.taken_ms, lease.consumer),
               fields_of(lease.message)) for lease in queue.leases(executor.leases)],
             None if queue.settings is None else tuple(queue.settings),
@@ -190,6 +191,7 @@ class MachineCase(unittest.TestCase):
                              fields_of(wanted.pop(message.id)))
         self.assertEqual((len(queue.by_id or ()), dict(queue.by_id or {})), (len(wanted), wanted))
         self.assertEqual(queue.retrying, sum(was_delivered(item[2]) for item in delayed))
+        self.assertEqual(queue.released, sum(type(item[2]) is Waiting for item in delayed))
 
     def check_groups(self, queue: Queue):
         """The counts match the messages, and no group has messages behind and none inside."""

@@ -45,7 +45,7 @@ def contents_of_model(model: Reference) -> tuple:
         ready, leases = state.in_order(name), state.leased(name)
         late = sorted(queue.delayed, key=lambda one: (one[0], one[1].place))
         queues.append((
-            name, list(map(fields_of, ready)), [(due, fields_of(m)) for due, m in late],
+            name, list(map(fields_of, ready)), [(due, fields_of(m), m.waiting) for due, m in late],
             [((lease.delivery, lease.deadline_ms, lease.taken_ms, lease.consumer),
               fields_of(lease.message)) for lease in leases],
             None if queue.settings is None else tuple(

@@ -5,7 +5,7 @@ import unittest
 from raftnet.config import MachineConfig
 from raftnet.wire import commands, jobs, kvcommands, listings, queuecommands
 from raftnet.wire.commands import Status
-from raftnet.wire.listings import START, Counts, Query, Waiter
+from raftnet.wire.listings import START, Counts, Query, State, Waiter
 from raftnet.wire.messagecommands import (
     IdOutcome,
     encode_cancel_messages,
@@ -79,10 +79,12 @@ class MessagesTest(ReferenceTestCase):
                              [(one, one.position) for one in before])
             self.assertEqual(self.result(3), jobs.PENDING)
 
-    def test_a_message_released_with_a_delay_is_retrying(self):
+    def test_a_message_released_with_a_delay_is_waiting(self):
         self.send(b"1")
         self.ask(queuecommands.encode_release([self.lease()[0][0]], 2_000))
         self.assertEqual(self.page().counts, Counts(retrying=1))
+        page = self.page(states=State.WAITING)
+        self.assertEqual(([one.waiting for one in page.messages], page.waiting), ([True], 1))
 
     def test_pages_list_each_state_in_order_and_continue_after_a_removed_message(self):
         self.fill()

@@ -92,7 +92,8 @@ NEWER_WORDS = [
     (["inspect", "--local", "h:1"], "READ id 1: local inspect_with default limit 10"),
     (["inspect", "--id", "5"], "READ id 1: list_messages default id 5 limit 10"),
     (["inspect", "--state", "delayed", "--find", "x", "--after", "delayed.70.5", "-n", "all"],
-     "READ id 1: list_messages default scheduled,retrying find x after scheduled 70 5 limit 1000"),
+     ("READ id 1: list_messages default scheduled,retrying,waiting find x after scheduled 70 5 "
+      "limit 1000")),
     (["cancel", "-q", "q", "4", "7"], f"{_NONE}cancel_messages q ids 4 7"),
     (["promote", "4"], f"{_NONE}promote default ids 4"),
     (["enqueue", "--group", "g", "m"], f'{_NONE}send default group g "m"'),

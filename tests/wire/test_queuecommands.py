@@ -167,7 +167,7 @@ RESULTS = [
     (queueresults.encode_outcomes_result(range(5)), messagecommands.decode_id_outcomes,
      list(messagecommands.IdOutcome)),
     (listings.encode_page(9, COUNTS, POSITION, [ROW]), listings.decode_page,
-     (9, COUNTS, POSITION, INSPECTED[:1])),
+     (9, COUNTS, POSITION, INSPECTED[:1], 0)),
     (listings.encode_waiters_result(5, WAITERS), listings.decode_waiters_result, (5, WAITERS)),
     (shards.encode_view(VIEW), shards.decode_view, VIEW),
     (moves.encode_packed(PACKED), moves.decode_packed, PACKED),
@@ -249,7 +249,7 @@ class CodecsTest(unittest.TestCase):
         self.assertEqual([vars(each) for each in page.messages], 2 * [{
             "sent_ms": 7, "state": "leased", "retrying": False, "size": 9, "due_ms": 10,
             "delivery": 11, "taken_ms": 12, "consumer": b"me", "group": LONGEST, "keep_ms": U64,
-            "position": (listings.State.LEASED, 11, 8, b"")}])
+            "waiting": False, "position": (listings.State.LEASED, 11, 8, b"")}])
 
     def test_no_older_result_is_taken_for_a_newer_one(self):
         """Whoever resumes a request does not know which program sent it."""
@@ -316,7 +316,8 @@ class CodecsTest(unittest.TestCase):
             (messagecommands.decode_ids, b"\x2d\x01q" + bytes(4)),              # no id
             (messagecommands.decode_id_outcomes, b"\0\0\0\1\5"),
             *[(listings.decode_list_messages, listings.encode_list_messages(query)[4:])
-              for query in (QUERY._replace(states=0), QUERY._replace(states=32),
+              for query in (QUERY._replace(states=0), QUERY._replace(states=64),
+                            QUERY._replace(states=129), QUERY._replace(after=listings.Position(32)),
                             QUERY._replace(after=listings.Position(3)))],
             (topics.decode_subscribe, b"\x28\x01q\x01t\x02"),
             (jobs.decode_ack_with, b"\x27" + bytes(5) + queuecommands.encode_receipts(RECEIPTS)),

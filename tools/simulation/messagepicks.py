@@ -91,10 +91,11 @@ class MessagePicks:
         targets = self._look()
         target = self._target(targets) if targets and chance() < 0.9 else Target(
             choose(self._queues), State.READY, choose(self._named))
-        invented = Position(choose(list(State)), choose((0, 1, 7, target.id)), target.id,
+        invented = Position(choose(list(State)[:-1]), choose((0, 1, 7, target.id)), target.id,
                             choose((b"", b"g", b"h")))
         return listings.encode_list_messages(Query(
-            target.queue, choose((ALL_STATES, ALL_STATES, target.state, randint(1, ALL_STATES))),
+            target.queue, choose((ALL_STATES, ALL_STATES, target.state, randint(1, ALL_STATES)))
+            | (0, State.WAITING, listings.TELL_WAITING)[target.id % 3],
             choose((target.id, choose(self._named))) if chance() < 0.2 else 0,
             choose(_TEXTS) if chance() < 0.5 else b"", invented if chance() < 0.15 else START,
             choose((listings.WHOLE_BODY, 0, 3)), choose((listings.ALL_EVENTS, 0, 1, 2)),

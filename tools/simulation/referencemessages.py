@@ -125,6 +125,8 @@ class ReferenceMessages(ReferenceQueues):
     def prepare_list_messages(self, command: bytes) -> Prepared:
         """Prepare a LIST_MESSAGES."""
         query = listings.decode_list_messages(command)
+        if query.states > 31 and self.state_version < 5:
+            return int(Status.MALFORMED), b""
         if not 1 <= query.limit <= self.config.shown_count_max:
             return over_limit(_LIMIT_TEXT)
         return OK, lambda: self._page(query) if self.begin_listing() else REPLY_FULL
@@ -135,20 +137,25 @@ class ReferenceMessages(ReferenceQueues):
         candidates = _candidates(everything, query)
         rows: list[bytes] = []
         examined: list[Located] = []
+        waiting = [one for one in everything if one.state == State.RETRYING and one.message.waiting]
+        count = len(waiting) if query.states > 31 else None
+        head_bytes = listings.PAGE_BYTES_MAX + (0 if count is None else 8)
         for one in candidates:
             if len(rows) == query.limit or sum(map(_work, examined)) >= self.config.page_work_max:
                 break
-            if one.state & query.states and _matches(one.message, query.find):
-                row = _encode_row(one, query)
-                if listings.PAGE_BYTES_MAX + sum(map(len, [*rows, row])) > self.room:
+            state = State.WAITING if count and one in waiting else one.state
+            if state & query.states and _matches(one.message, query.find):
+                row = _encode_row(one._replace(state=state), query)
+                if head_bytes + sum(map(len, [*rows, row])) > self.room:
                     break
                 rows.append(row)
             examined.append(one)
         if candidates and not examined:
             return self.no_room()
         following = START if len(examined) == len(candidates) else examined[-1].position
-        counts = Counts(*(sum(one.state == state for one in everything) for state in State))
-        return self._listing(listings.encode_page(self.now_ms, counts, following, rows))
+        counts = Counts(*(sum(one.state == state for one in everything)
+                          for state in State if state != State.WAITING))
+        return self._listing(listings.encode_page(self.now_ms, counts, following, rows, count))
 
     def _listing(self, payload: bytes) -> Result:
         return (OK, payload) if self.spend(len(payload)) else self.no_room()
@@ -170,7 +177,7 @@ def _candidates(everything: list[Located], query: Query) -> list[Located]:
     """Return the messages that this page and the following ones must examine."""
     if query.id:
         return [one for one in everything if one.message.id == query.id]
-    states = query.states | DELAYED if query.states & DELAYED else query.states
+    states = query.states | DELAYED if query.states & (DELAYED | State.WAITING) else query.states
     return [one for one in everything
             if one.state & states and _order(one.position) > _order(query.after)]
 

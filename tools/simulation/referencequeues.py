@@ -41,6 +41,7 @@ class Message:
     keep_ms: int = 0            # above 0, it is a job
     inside: bool = False        # it has one of the places of its group
     retrying: bool = False      # its current or last delay followed a delivery
+    waiting: bool = False       # that delivery ended with a RELEASE, since state version 5
 
     @property
     def tags(self) -> bytes:
@@ -408,7 +409,7 @@ class ReferenceQueues(ReferenceKeys):
             self.fail(name, message, b"dead", text)
             self.bury(name, dead, message, event)
             return Outcome.DEAD_LETTERED
-        message = replace(message, history=self.with_event(message, event))
+        message = replace(message, history=self.with_event(message, event), waiting=False)
         if delay_ms is None:
             delay_ms = min(self.setting(name, Setting.BACKOFF_MAX_MS),
                            self.setting(name, Setting.BACKOFF_MS) * 2 ** (message.deliveries - 1))
@@ -417,7 +418,8 @@ class ReferenceQueues(ReferenceKeys):
     def release(self, lease: Lease, delay_ms: int) -> Outcome:
         """End a delivery without counting it or recording an event."""
         del self.leases[lease.delivery]
-        message = replace(lease.message, deliveries=lease.message.deliveries - 1, released=True)
+        message = replace(lease.message, deliveries=lease.message.deliveries - 1, released=True,
+                          waiting=self.state_version >= 5)
         return self.come_back(lease.queue, message, delay_ms)
 
     def come_back(self, name: bytes, message: Message, delay_ms: int) -> Outcome:

@@ -17,7 +17,7 @@ from raftnet.client.client import Client
 from raftnet.client.values.checks import COUNT_MAX, to_bytes
 from raftnet.errors import ErrorCode, NoAnswerError, RefusedError
 from raftnet.report.jsonforms import inspected_object, printable
-from raftnet.wire.listings import Counts, Listed
+from raftnet.wire.listings import Listed
 
 _DEAD, _ALL = "dead", "all"
 OPTIONS = (
@@ -35,9 +35,10 @@ OPTIONS = (
 EPILOG = """\
 states:
   ready      can be delivered now
-  delayed    waits for its due time; either scheduled or retrying
+  delayed    waits for its due time; scheduled, retrying or waiting
   scheduled  delayed, and has never been delivered
-  retrying   delayed after a delivery
+  retrying   delayed after a failed delivery
+  waiting    released with a delay, such as a task in sleep or gather
   leased     in flight
   behind     waits for its turn in a group
   all        any of the states above
@@ -60,7 +61,7 @@ class Listing:
         self._json = output.json_list()
         self._shown = 0
         self._after: str | None = arguments.after   # where to continue; None at the end
-        self._counts = Counts()
+        self._counts: dict[str, int] = {}
         self._searched: list[str] = []              # the names of the queues
 
     def run(self) -> int:
@@ -119,7 +120,7 @@ class Listing:
                 self._print(message, _DEAD if is_dead else message.state, name, now_ms)
             if len(page) > left:
                 break
-            self._after, self._counts = page.after, page.counts
+            self._after, self._counts = page.after, page.by_state
             if page.after is None:
                 break
         self._searched.append(name)
@@ -160,8 +161,7 @@ class Listing:
             output.say(f"no message {arguments.id} in queue {where}: it has been completed or "
                        "removed, or is in another queue (select one with -q)")
         elif output.for_people:
-            held = ", ".join(f"{count} {name}" for name, count in self._counts._asdict().items()
-                             if count)
+            held = ", ".join(f"{count} {name}" for name, count in self._counts.items() if count)
             which = "further " * (arguments.after is not None) + "matching " * bool(arguments.find)
             output.say(f"no {which}{state}messages in queue {where}"
                        + (f"; it has {held}" if held else ""))

@@ -154,7 +154,7 @@ def inspect(client: Client, arguments: argparse.Namespace, output: Output) -> in
         output.document([inspected_object(message, now_ms) for message in found])
     else:
         for message in found:
-            output.lines(inspected_lines(message, now_ms, arguments.sent))
+            output.lines(inspected_lines(message, now_ms, arguments.sent, output.readable))
     say_dead_letters(client, arguments, output)
     return DONE if found else NOTHING_THERE
 

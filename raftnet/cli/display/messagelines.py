@@ -5,7 +5,7 @@ from collections.abc import Callable
 from raftnet.cli.terminal.text import one_line
 from raftnet.client.values.receipts import format_receipt
 from raftnet.client.values.units import seconds_text
-from raftnet.report.jsonforms import printable, reason_name
+from raftnet.report.jsonforms import printable, reason_name, task_object
 from raftnet.wire.listings import Listed
 from raftnet.wire.queueresults import Event, Inspected
 from raftnet.wire.text.describevalues import describe_name, readable_duration
@@ -13,9 +13,10 @@ from raftnet.wire.text.describevalues import describe_name, readable_duration
 Duration = Callable[[int], str]     # formats milliseconds
 
 
-def inspected_lines(message: Inspected, now_ms: int, with_sent: bool) -> list[str | bytes]:
+def inspected_lines(message: Inspected, now_ms: int, with_sent: bool,
+                    readable: bool) -> list[str | bytes]:
     """Return the lines of a plain `inspect`, which a pipe gets byte for byte."""
-    cells = [str(message.id), *_details(message, now_ms, with_sent, _seconds)]
+    cells = [str(message.id), *_details(message, now_ms, with_sent, _seconds, readable)]
     first = b"\t".join([*(cell.encode() for cell in cells), *_origin_and_body(message)])
     return [first, *(_event_line(event, now_ms, _seconds) for event in message.history)]
 
@@ -25,7 +26,9 @@ def listed_lines(message: Listed, state: str, now_ms: int, with_sent: bool,
     """Return the lines of a listing by state, id or text. Control characters are escaped in a pipe
     too, because a script that cancels the listed ids must not mistake a line of a body for one."""
     duration = _with_units if readable else _seconds
-    cells = [str(message.id), state, *_details(message, now_ms, with_sent, duration)]
+    if readable and message.waiting and state == message.state:
+        state = "waiting"
+    cells = [str(message.id), state, *_details(message, now_ms, with_sent, duration, readable)]
     left = duration(max(message.due_ms - now_ms, 0))
     if message.state == "delayed":
         cells.append(f"due in {left}")
@@ -38,8 +41,11 @@ def listed_lines(message: Listed, state: str, now_ms: int, with_sent: bool,
             *(_escaped(_event_line(event, now_ms, duration)) for event in message.history)]
 
 
-def _details(message: Inspected, now_ms: int, with_sent: bool, duration: Duration) -> list[str]:
-    cells = [f"priority {message.priority}", f"deliveries {message.deliveries}"]
+def _details(message: Inspected, now_ms: int, with_sent: bool, duration: Duration,
+             readable: bool) -> list[str]:
+    task = task_object(message.message) if readable else {}
+    cells = [f"task {one_line(task['task'])}"] if task else []
+    cells += [f"priority {message.priority}", f"deliveries {message.deliveries}"]
     if with_sent and message.sent_ms:
         cells.append(f"sent {duration(now_ms - message.sent_ms)} ago")
     if message.expires_ms:

@@ -6,7 +6,7 @@ from typing import Any
 
 from raftnet.client.calls import enqueues, keys, messages
 from raftnet.client.calls.state import CallerState
-from raftnet.client.calls.steps import Command, Question, Steps, read
+from raftnet.client.calls.steps import Command, Question, Steps
 from raftnet.client.core.clocks import clock
 from raftnet.client.values.checks import check_ids, milliseconds
 from raftnet.client.values.options import Delay, Tag
@@ -74,11 +74,10 @@ class JobBase:
         raise JobError(f"job {self.id} of the queue {self._queue!r} {text}", state, reason)
 
     def _progress(self) -> Steps[JobProgress]:
-        question = read(listings.encode_list_messages(
-            listings.Query(self._name, id=self.id, body_bytes_max=0)),
-            lambda _, payload: listings.decode_page(payload))
+        query = listings.Query(self._name, messages.STATES["all"], self.id, body_bytes_max=0)
         try:
-            page = yield question._replace(wait_s=min(_PROGRESS_S - self._client.timeout_s, 0.0))
+            page = yield from messages.read_page(
+                query, wait_s=min(_PROGRESS_S - self._client.timeout_s, 0.0))
         except (NoAnswerError, RefusedError):
             return JobProgress()
         return JobProgress.of(page.messages[0], page.now_ms) if page.messages else JobProgress()

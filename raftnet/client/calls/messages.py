@@ -7,13 +7,14 @@ from typing import TypedDict
 
 from raftnet.client.calls.queues import send_piece
 from raftnet.client.calls.state import CallerState
-from raftnet.client.calls.steps import Steps, needing_version_4, read
+from raftnet.client.calls.steps import Question, Steps, needing_version_4, read
 from raftnet.client.values.checks import U64_MAX, check_count, check_ids, short_text
 from raftnet.client.values.messages import IdOutcomes, MessagePage, read_id_outcomes
 from raftnet.config import MachineConfig
-from raftnet.errors import MalformedError
+from raftnet.errors import ErrorCode, MalformedError, RefusedError
 from raftnet.input.quoting import shown
 from raftnet.wire import listings, messagecommands
+from raftnet.wire.commands import Status
 from raftnet.wire.listings import (
     ALL_EVENTS,
     ALL_STATES,
@@ -27,8 +28,9 @@ from raftnet.wire.listings import (
     Waiter,
 )
 
-STATES = {"ready": State.READY, "delayed": DELAYED, "leased": State.LEASED, "behind": State.BEHIND,
-          "scheduled": State.SCHEDULED, "retrying": State.RETRYING, "all": ALL_STATES}
+STATES = {"ready": State.READY, "delayed": DELAYED | State.WAITING, "leased": State.LEASED,
+          "behind": State.BEHIND, "scheduled": State.SCHEDULED, "retrying": State.RETRYING,
+          "waiting": State.WAITING, "all": sum(State)}
 _LIMITS = MachineConfig()
 _CURSOR = re.compile(r"(ready|delayed|leased|behind)\.([0-9]{1,20})\.([0-9]{1,20})"
                      r"(?:\.((?:[0-9a-f]{2}){1,255}))?")
@@ -74,10 +76,13 @@ def listing(queue: bytes, limit: int, local: str | None, state: str | None, id: 
         page = yield from _page(query._replace(
             limit=min(limit - len(found), _LIMITS.shown_count_max)), local)
         found += page.messages
+        found.waiting, found.counts = page.waiting, page.counts._replace(
+            scheduled=page.counts.scheduled + page.waiting,
+            retrying=page.counts.retrying - page.waiting)
         # Do not search all delayed messages for more retries than there are.
-        is_last = page.following == START or is_whole and page.counts.of(query.states) == len(
-            found) == len(page.messages)
-        found.counts, found.after = page.counts, None if is_last else cursor_of(page.following)
+        total = sum(count for name, count in found.by_state.items() if STATES[name] & query.states)
+        is_last = page.following == START or is_whole and total == len(found) == len(page.messages)
+        found.after = None if is_last else cursor_of(page.following)
         if is_last or len(found) == limit:
             break
         query = query._replace(after=page.following)
@@ -85,9 +90,25 @@ def listing(queue: bytes, limit: int, local: str | None, state: str | None, id: 
 
 
 def _page(query: Query, local: str | None) -> Steps[Page]:
-    return needing_version_4(
-        read(listings.encode_list_messages(query), lambda _, data: listings.decode_page(data),
-             local), "selecting messages by state, id or text needs")
+    return needing_version_4(read_page(query, local),
+                             "selecting messages by state, id or text needs")
+
+
+def read_page(query: Query, local: str | None = None, wait_s: float = 0.0) -> Steps[Page]:
+    """Return a page that tells waiting messages from retrying ones, if the cluster can."""
+    def question(states: int) -> Question[Page]:
+        return read(listings.encode_list_messages(query._replace(states=states)),
+                    lambda _, data: listings.decode_page(data), local)._replace(wait_s=wait_s)
+
+    try:
+        return (yield question(query.states | listings.TELL_WAITING))
+    except RefusedError as error:
+        if error.status != Status.MALFORMED:
+            raise
+        if query.states == State.WAITING:
+            raise RefusedError(ErrorCode.BAD_REQUEST, "the state 'waiting' needs state version 5: "
+                               "upgrade raftnet on all nodes, or select 'retrying'") from error
+    return (yield question(query.states & ALL_STATES))
 
 
 def _state_name(position: Position) -> str:
@@ -106,8 +127,8 @@ def _position(query: Query, after: str | int, local: str | None,
     if isinstance(after, str) and re.fullmatch("[0-9]{1,20}", after):
         after = int(after)
     if isinstance(after, int):
-        page = yield from _page(Query(query.queue, id=check_ids([after])[0], body_bytes_max=0),
-                                local)
+        page = yield from _page(Query(query.queue, STATES["all"], check_ids([after])[0],
+                                      body_bytes_max=0), local)
         if not page.messages:
             raise MalformedError(f"after: the queue has no message {after}; pass the cursor of the "
                                  "previous page instead, which stays valid when a message is gone")

@@ -87,10 +87,18 @@ class Purged(int):
 
 class MessagePage(list[Listed]):
     """Listed messages. `after` is the cursor for the next page, or None at the end. `counts` has
-    the number of all messages of the queue in each state."""
+    the number of all messages of the queue in each state. Its `scheduled` includes the `waiting`
+    messages, which `by_state` counts separately."""
 
     after: str | None = None
     counts = Counts()
+    waiting = 0
+
+    @property
+    def by_state(self) -> dict[str, int]:
+        """The fields of `counts`, and "waiting". Each message is counted once."""
+        return self.counts._asdict() | {"scheduled": self.counts.scheduled - self.waiting,
+                                        "waiting": self.waiting}
 
 
 class IdOutcomes(dict[int, str]):

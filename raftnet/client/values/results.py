@@ -75,10 +75,12 @@ class JobProgress(NamedTuple):
                 "ready": f"attempt {number + 1} is ready"}[message.state]
         last = next((event for event in reversed(message.history) if event.reason in _FAILURES),
                     None)
+        reason = last.text.decode("utf-8", "replace") or _FAILURES[last.reason] if last else ""
+        if message.waiting:
+            return cls(number, reason, f"it is waiting, and runs again within {wait}")
         if last is None:
             return cls(number, "", "no worker has taken it; check that its queue has workers"
                        if message.state == "ready" else text)
-        reason = last.text.decode("utf-8", "replace") or _FAILURES[last.reason]
         return cls(number, reason, f"attempt {last.deliveries} failed with {reason!r}, and {text}")
 
 

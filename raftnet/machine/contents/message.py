@@ -68,6 +68,12 @@ class Message:
                        self.origin, self.events, self.sent_ms, self.ready_ms, self.tags)
 
 
+class Waiting(Message):
+    """A delayed message that was released. The copy that ends its delay is a Message again."""
+
+    __slots__ = ()
+
+
 def group_of(tags: bytes) -> bytes:
     """Return the name of the group in a message's tags; empty if it has none."""
     return tags[1:-_KEEP_BYTES]

@@ -34,7 +34,7 @@ from raftnet.machine.contents.expiring import ExpiringSet, Rows
 from raftnet.machine.contents.groups import Groups, was_delivered
 from raftnet.machine.contents.history import shared
 from raftnet.machine.contents.leases import Lease, Leases
-from raftnet.machine.contents.message import Message
+from raftnet.machine.contents.message import Message, Waiting
 from raftnet.machine.contents.prioritylevel import Level
 from raftnet.machine.contents.settings import Settings
 from raftnet.machine.contents.waits import Wait
@@ -55,7 +55,7 @@ class Queue(Level):
     __slots__ = ("size_bytes", "away_bytes", "ordinary", "waiters", "levels", "leased", "delayed",
                  "settings", "dedup", "expiries", "sent", "sent_above", "done", "events",
                  "held_before", "leased_before", "groups", "has_tags", "free_ns", "subscribers",
-                 "by_id", "retrying", "used_ms")
+                 "by_id", "retrying", "released", "used_ms")
 
     def __init__(self):
         self.ids = deque()
@@ -73,6 +73,7 @@ class Queue(Level):
         self.expiries: Deadlines | None = None
         self.by_id: ShardedDict | None = None                   # of Indexed; kept when empty
         self.retrying = 0                   # delayed messages that were delivered before
+        self.released = 0                   # those of them that are Waiting
         self.settings: Settings | None = None
         self.dedup: Dedup | None = None
         self.groups: Groups | None = None
@@ -178,7 +179,7 @@ class Queue(Level):
         """The message of an item, also of a plain one, which may have been taken just now."""
         place, what, priority = item
         return Message(place, place, what, priority, 0, 0, b"", (), self.sent_ms(place, priority)
-                       ) if type(what) is not Message else what
+                       ) if not isinstance(what, Message) else what
 
     # --- plain messages of priority 0
 
@@ -441,6 +442,7 @@ class Queue(Level):
         self.delayed.add(item)
         self._index(message.id, item)
         self.retrying += was_delivered(message)
+        self.released += type(message) is Waiting
         self.away_bytes += len(message.body)
 
     def undo_delay(self, due_ms: int, message: Message) -> None:
@@ -448,6 +450,7 @@ class Queue(Level):
         self.delayed.discard((due_ms, message.place, message))
         self.by_id.discard(message.id)
         self.retrying -= was_delivered(message)
+        self.released -= type(message) is Waiting
         self.away_bytes -= len(message.body)
 
     def end_delay(self) -> tuple[int, Message]:

@@ -16,13 +16,14 @@ from raftnet.machine.contents.eventcounts import (DELIVERY_LIMIT, DONE, EXPIRED,
                                                   add_events, count_events)
 from raftnet.machine.contents.groups import was_delivered
 from raftnet.machine.contents.leases import Lease
-from raftnet.machine.contents.message import Message, later
+from raftnet.machine.contents.message import Message, Waiting, later
 from raftnet.machine.contents.queue import MESSAGE_OVERHEAD_BYTES, Queue
 from raftnet.machine.contents.senttimes import SPARE, Finder, forget
 from raftnet.machine.contents.settings import Settings, default_dead_letter, defaults_of
 from raftnet.machine.operations import groupsandjobs
 from raftnet.machine.operations.handlers import LIMIT, OK, REPLY_FULL, Result
 from raftnet.wire import jobs
+from raftnet.wire.listings import WAITING_SINCE
 from raftnet.wire.queueresults import (Event, Reason, encode_lease_result,
                                        encode_lease_with_result, encode_tags)
 from raftnet.wire.slots import first_delivery
@@ -387,6 +388,8 @@ class Deliveries:
             if not was_delivered(message):
                 # RELEASE has reset its count, so only a new place tells it from a new message.
                 message = message.at(self.place(), message.ready_ms)
+            if reason == RELEASED and executor.state_version >= WAITING_SINCE:
+                message.__class__ = Waiting     # nothing else refers to this new object
             self.delay(name, queue, due_ms, message)
         else:
             ready.append(message)

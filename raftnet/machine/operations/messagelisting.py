@@ -12,10 +12,11 @@ from typing import TYPE_CHECKING
 from raftnet.machine.contents import plainbyid
 from raftnet.machine.contents.groups import was_delivered
 from raftnet.machine.contents.leases import Lease, Leases
-from raftnet.machine.contents.message import Message
+from raftnet.machine.contents.message import Message, Waiting
 from raftnet.machine.contents.queue import Queue
 from raftnet.machine.operations.handlers import (
     LIMIT,
+    MALFORMED,
     OK,
     REPLY_FULL,
     Prepared,
@@ -31,7 +32,7 @@ from raftnet.wire.queueresults import Event, Reason
 if TYPE_CHECKING:
     from raftnet.machine.executor import Executor
 
-_READY, _SCHEDULED, _RETRYING, _LEASED, _BEHIND = map(int, State)
+_READY, _SCHEDULED, _RETRYING, _LEASED, _BEHIND, _WAITING = map(int, State)
 _BYTES_PER_WORK = 1_024
 # A search also finds the reasons that have no text.
 _REASON_WORDS: dict[int, bytes] = {
@@ -53,6 +54,8 @@ class MessageListing:
     @handles(Operation.LIST_MESSAGES)
     def _prepare_list(self, command: bytes) -> Prepared:
         query = listings.decode_list_messages(command)
+        if _tells_waiting(query) and self._executor.state_version < listings.WAITING_SINCE:
+            return MALFORMED, b""       # as on older nodes
         return self._limited(query.limit, (self._list, query.queue, query))
 
     @handles(Operation.WAITERS)
@@ -92,6 +95,8 @@ class MessageListing:
         executor = self._executor
         work, room = executor.config.page_work_max, executor.room - listings.PAGE_BYTES_MAX
         states, limit, text = query.states, query.limit, query.find.lower()
+        waiting = queue.released if _tells_waiting(query) else None
+        room -= 0 if waiting is None else 8
         rows: list[bytes] = []
         last, following = None, START
         for found in (_by_id(queue, query.id) if query.id else
@@ -100,6 +105,8 @@ class MessageListing:
                 following = _position(last)
                 break
             what = found[3]
+            if waiting and type(what) is Waiting:
+                found = (_WAITING, *found[1:])
             body, history = (what.body, what.history) if isinstance(what, Message) else (what, ())
             # `find` is faster than `in`, which first tries to read the text as a number.
             if found[0] & states and (not text or bytes(body).lower().find(text) >= 0
@@ -114,8 +121,12 @@ class MessageListing:
                 rows.append(row)
             work -= 1 + len(body) // _BYTES_PER_WORK + len(history)
             last = found
-        page = listings.encode_page(executor.now_ms, counts_of(queue), following, rows)
+        page = listings.encode_page(executor.now_ms, counts_of(queue), following, rows, waiting)
         return self._finish(page)
+
+
+def _tells_waiting(query: Query) -> bool:
+    return query.states > listings.ALL_STATES
 
 
 def counts_of(queue: Queue) -> Counts:
@@ -144,7 +155,7 @@ def _in_order(queue: Queue, leases: Leases, query: Query, most: int) -> Iterator
     states, (state, number, place, group) = query.states, query.after
     if states & _READY and state <= _READY:
         yield from _ready(queue, query.after, most)
-    if states & DELAYED and state < _LEASED and queue.delayed:
+    if states & (DELAYED | _WAITING) and state < _LEASED and queue.delayed:
         first = (number, place + 1) if state & DELAYED else ()
         yield from map(_delayed, queue.delayed.after(first))
     if states & _LEASED and state <= _LEASED and queue.leased:

@@ -17,7 +17,7 @@ from raftnet.machine.containers.sortedset import SortedSet
 from raftnet.machine.contents.groups import Groups, was_delivered
 from raftnet.machine.contents.history import History, pack, shared
 from raftnet.machine.contents.leases import Lease
-from raftnet.machine.contents.message import Message, later
+from raftnet.machine.contents.message import Message, Waiting, later
 from raftnet.machine.contents.queue import Level, Queue
 from raftnet.machine.machinestate import MachineState
 from raftnet.machine.paging.page import Body
@@ -25,12 +25,13 @@ from raftnet.machine.snapshot.bodies import REFERENCE, BodyReader, BodyWriter
 from raftnet.machine.snapshot.queuesections import JOBS_SINCE, check_may_hold_back
 from raftnet.machine.snapshot.sectionitems import name_item, take, take_name, take_text
 from raftnet.wire.fields import take_flag
+from raftnet.wire.listings import WAITING_SINCE
 from raftnet.wire.operations import Operation
 from raftnet.wire.queueresults import Event, Reason, encode_history, take_history
 from raftnet.wire.slots import COUNTER_MASK, first_delivery
 
-# Where it is, place, id, priority, deliveries, expiry, due or deadline, delivery, taken; then
-# consumer, origin, history and the bytes.
+# Where it is, place, id, priority, deliveries, expiry, due or deadline, delivery (1 for a waiting
+# message), taken; then consumer, origin, history and the bytes.
 _MESSAGE = struct.Struct(">BQQBIQQQQ")
 # The same for a ready message that has only a time to live, after "where": place, id, priority,
 # deliveries, expiry; the fields that must be zero; the length of the bytes.
@@ -69,7 +70,7 @@ def message_items(machine: MachineState, bodies: BodyWriter) -> Iterator[bytes]:
             yield item(head, _LEASED, lease.message, lease.deadline_ms, lease.delivery,
                        lease.taken_ms, lease.consumer)
         for due_ms, _, message in queue.delayed or ():
-            yield item(head, _DELAYED, message, due_ms)
+            yield item(head, _DELAYED, message, due_ms, type(message) is Waiting)
         for _, level in ((0, queue), *sorted((queue.levels or {}).items())):
             for _, message in level.special or ():
                 yield item(head, _READY, message)
@@ -157,6 +158,9 @@ class MessageLoader:
         expires_ms, until_ms, taken_ms = self._times
         message = Message(place, place if place == message_id else message_id, body, priority,
                           deliveries, expires_ms, origin, events, self._sent_ms, ready_ms, tags)
+        if (where == _DELAYED and delivery == 1 and was_delivered(message)
+                and self._machine.state_version >= WAITING_SINCE):
+            message.__class__, delivery = Waiting, 0
         order = ((_LEASED, delivery, 0) if where == _LEASED else
                  (_DELAYED, until_ms, place) if where == _DELAYED else
                  (_READY, priority, place) if where == _READY else (_BEHIND, message.group, place))

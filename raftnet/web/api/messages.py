@@ -56,9 +56,9 @@ async def list_messages(call: Call) -> Response:
     now_ms, page = await _page(source, given.get("limit", _LISTED),
                                "ready" if state == _DEAD else state, given.get("find"),
                                given.get("after") or None)
-    counts = page.counts if source is queue else (await _inspect(queue, 1, preview=1))[1].counts
+    counted = page if source is queue else (await _inspect(queue, 1, preview=1))[1]
     summary = text_object("queue", to_bytes(source.name)) | {
-        "counts": counts._asdict() | {
+        "counts": counted.by_state | {
             _DEAD: None if dead is None else (await dead.size()).messages},
         "after": page.after}
     # A link with only a query also works behind a proxy that adds a prefix to the path.
@@ -107,7 +107,7 @@ async def _page(queue: AsyncQueue, limit: int, state: str, find: bytes | None = 
         now_ms, page = await _inspect(queue, limit - len(found), state=state, find=find,
                                       after=after)
         found += page
-        found.counts, found.after = page.counts, page.after
+        found.counts, found.waiting, found.after = page.counts, page.waiting, page.after
         after = page.after
         body_bytes += sum([message.size for message in page])
         if after is None or len(found) == limit or body_bytes >= _BODIES_BYTES:

@@ -146,20 +146,23 @@ _HISTORY: dict[str, Schema] = {
     "history": listed("Event") | {"description": "oldest first"}}
 _LISTED: dict[str, Schema] = _HISTORY | {
     "state": {"enum": ["ready", "delayed", "leased", "behind", "dead"]},
-    "retrying": {"type": "boolean", "description": "whether it is delayed after a delivery"},
+    "retrying": {"type": "boolean", "description": "whether it is delayed after a failure"},
+    "waiting": {"type": "boolean", "description": "whether it was released with a delay"},
     "priority": _NUMBER, "deliveries": _NUMBER, "sent_ms_ago": _MAYBE_NUMBER,
     "due_in_ms": _MAYBE_NUMBER, "expires_in_ms": _MAYBE_NUMBER,
     "lease": {"anyOf": [ref("Lease"), {"type": "null"}]}}
+_TASK: dict[str, Schema] = {"task": {"type": "string", "description": "the name of its task"}}
 
 COMPONENTS: dict[str, Schema] = {
     "Message": record(_MESSAGE, ("id", "text")),
     "PeekedMessage": record(_MESSAGE | _HISTORY, ("id", "text")) | {
         "description": "only dead letters have `origin` and `history`"},
-    "ListedMessage": record(_MESSAGE | _LISTED, ("id", "text", *_LISTED)),
-    "LocatedMessage": record(_texts("queue") | _MESSAGE | _LISTED,
+    "ListedMessage": record(_MESSAGE | _LISTED | _TASK, ("id", "text", *_LISTED)),
+    "LocatedMessage": record(_texts("queue") | _MESSAGE | _LISTED | _TASK,
                              ("queue", "id", "text", *_LISTED)),
     "MessagePage": record(_texts("queue") | {
-        "counts": record(dict.fromkeys(Counts._fields, _NUMBER) | {"dead": _MAYBE_NUMBER}),
+        "counts": record(dict.fromkeys((*Counts._fields, "waiting"), _NUMBER)
+                         | {"dead": _MAYBE_NUMBER}),
         "after": _MAYBE_TEXT | {"description": "the cursor of the next page; null at the end"},
         "messages": listed("ListedMessage")}, ("queue", "counts", "after", "messages")),
     "Event": record({"reason": _TEXT, "text": _TEXT, "consumer": _TEXT, "deliveries": _NUMBER,

@@ -11,14 +11,14 @@ from typing import Any, NamedTuple
 from raftnet.client.aio.queue import AsyncQueue
 from raftnet.client.values.checks import U64_MAX, to_bytes
 from raftnet.config import MachineConfig
-from raftnet.report.jsonforms import Object, printable
+from raftnet.report.jsonforms import Object, printable, task_object
 from raftnet.web.page.queues import link_to
 from raftnet.web.page.reasons import keys_of, last_reason, reason_of, search_text
 from raftnet.wire.listings import Listed
 from raftnet.wire.queueresults import Event, Inspected, LeaseUnderWay, Reason
 
 STATES = {"ready": "ready", "scheduled": "scheduled", "retrying": "retrying", "running": "leased",
-          "behind": "behind", "dead": "ready"}      # by tab; "dead" is in the dead-letter queue
+          "waiting": "waiting", "behind": "behind", "dead": "ready"}    # by tab
 PAGE_MAX = MachineConfig().shown_count_max
 REQUESTS_MAX = 10           # to the node, for one HTTP request
 PREVIEW_BYTES, _PREVIEW_LINES = 200, 3
@@ -94,8 +94,8 @@ async def select(queue: AsyncQueue, leader: str, selection: Selection, after: st
         after = page.after
         full, partial = (full + size, partial) if len(page) == size else (full, partial + 1)
         if after is None or len(found) >= limit:
-            return Selected(now_ms, found, after, getattr(page.counts, state), 0)
-    return Selected(now_ms, found, after, getattr(page.counts, state),
+            return Selected(now_ms, found, after, page.by_state[state], 0)
+    return Selected(now_ms, found, after, page.by_state[state],
                     await _share(queue, leader, after, full, partial))
 
 
@@ -116,7 +116,7 @@ async def _share(queue: AsyncQueue, leader: str, after: str | None, full: int,
 def tab_of(message: Listed) -> str:
     """Return the tab that shows a message of the queue itself."""
     if message.state == "delayed":
-        return "retrying" if message.retrying else "scheduled"
+        return "waiting" if message.waiting else "retrying" if message.retrying else "scheduled"
     return "running" if message.state == "leased" else message.state
 
 
@@ -135,7 +135,7 @@ def message_object(message: Inspected, clock: Clock) -> Object:
         "sent": clock.time(message.sent_ms), "expires": clock.time(message.expires_ms),
         "group": printable(message.group) if message.group else None,
         "origin": link_to(message.origin) if message.origin else None,
-        "last": event_object(last, clock) if last else None}
+        "last": event_object(last, clock) if last else None} | task_object(message.message)
     if isinstance(message, Listed):
         found |= {"due": clock.time(message.due_ms), "taken": clock.time(message.taken_ms),
                   "consumer": printable(message.consumer)}

@@ -106,8 +106,8 @@ async def get_queue(call: Call) -> Response:
         "leased": description.leased, "delayed": description.delayed,
         "waiting": description.waiting, "dead_letters": dead_letters, "limited": not listed,
         "tabs": {"ready": description.ready, "running": description.leased,
-                 "scheduled": listed and listed[1].counts.scheduled,
-                 "retrying": listed and listed[1].counts.retrying,
+                 **{tab: listed and listed[1].by_state[tab]
+                    for tab in ("scheduled", "retrying", "waiting")},
                  "behind": description.behind, "dead": dead_letters},
         "settings": {option: printable(value) if isinstance(value, bytes) else value
                      for option, value in setting_rows(description.settings, queue.name, True)},

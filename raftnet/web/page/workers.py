@@ -23,7 +23,7 @@ from raftnet.client.calls.topics import as_text
 from raftnet.client.values.receipts import default_consumer
 from raftnet.client.values.statuses import is_too_old
 from raftnet.errors import RefusedError
-from raftnet.report.jsonforms import Object, printable
+from raftnet.report.jsonforms import Object, printable, task_object
 from raftnet.web.api import answers
 from raftnet.web.api.call import Call
 from raftnet.web.api.parameters import short
@@ -281,7 +281,7 @@ def _row(survey: Survey, state: str, consumer: Consumer, queues: dict[bytes, Act
         "queues": [link_to(name) | {"rate": survey.rates.get(name, 0)} for name in sorted(first)],
         "messages": [{"id": each.id, "attempt": each.attempt, "since": round(each.since, 1),
                       "queue": link_to(each.queue), "text": _preview(each)}
-                     for each in held[:MESSAGES_SHOWN]]}
+                     | task_object(each.body or b"") for each in held[:MESSAGES_SHOWN]]}
 
 
 def _preview(held: Held) -> str | None:

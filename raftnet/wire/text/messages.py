@@ -10,6 +10,8 @@ from raftnet.wire.text.describevalues import (
     describe_option,
 )
 
+_ALL = (ALL_STATES, sum(State) | listings.TELL_WAITING)
+
 
 def ids(command: bytes) -> str:
     """Return the arguments of a CANCEL_MESSAGES or PROMOTE."""
@@ -27,7 +29,7 @@ def list_messages(command: bytes) -> str:
     """Return the arguments of a LIST_MESSAGES."""
     query = listings.decode_list_messages(command)
     states = ",".join(state.name.lower() for state in State if state & query.states)
-    return (describe_name(query.queue) + ("" if query.states == ALL_STATES else f" {states}")
+    return (describe_name(query.queue) + ("" if query.states in _ALL else f" {states}")
             + describe_option("id", query.id) + describe_option("find", query.find)
             + _position("after", query.after)
             + ("" if query.body_bytes_max == WHOLE_BODY else f" bytes {query.body_bytes_max}")

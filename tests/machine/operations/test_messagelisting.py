@@ -5,6 +5,7 @@ import random
 from raftnet.wire import commands, listings, queuecommands
 from raftnet.wire.commands import Status
 from raftnet.wire.listings import DELAYED, START, Counts, Query, State, Waiter
+from raftnet.wire.messagecommands import encode_promote
 from tests.machine.driver import state_of
 from tests.machine.operations.test_messageoperations import MessageCase
 from tests.machine.test_cost import count_bytecodes
@@ -35,7 +36,7 @@ class ListingTest(MessageCase):
                 found = [body for page in self.pages(states=states, limit=limit) for body in page]
                 self.assertEqual(found, expected.split())
         self.assertEqual(state_of(self.machine), before)
-        self.assertEqual(self.page(b"none"), (0, Counts(), START, []))
+        self.assertEqual(self.page(b"none"), (0, Counts(), START, [], 0))
 
     def test_an_id_is_found_in_any_state(self):
         self.clock(10)
@@ -53,12 +54,45 @@ class ListingTest(MessageCase):
         self.assertEqual((found["leased"].delivery, found["leased"].taken_ms), (2, 10))
         for query in ({"id": 99}, {"id": ids["plain"], "states": DELAYED},
                       {"id": ids["plain"], "find": b"other"}):
-            self.assertEqual(self.page(**query)[2:], (START, []))
+            self.assertEqual(self.page(**query)[2:4], (START, []))
 
-    def test_a_message_that_is_released_with_a_delay_is_retrying(self):
+    def test_a_message_that_is_released_with_a_delay_is_waiting(self):
+        self.enqueue(b"q", b"new", b"failed", b"waited")
+        new, failed, waited = self.lease(3)
+        self.nack(failed)
+        self.fine(queuecommands.encode_release([new[:2], self.lease()[0][:2]], 50))
+        self.fine(queuecommands.encode_release([waited[:2]], 50))
+        self.promote(waited[0])
+        self.nack(self.lease()[0], 70)
+        self.assertEqual(self.listed(states=State.WAITING), "failed new")
+        self.assertEqual(self.listed(states=State.RETRYING | listings.TELL_WAITING), "waited")
+        self.assertEqual(list(self.pages(states=sum(State), limit=2)),
+                         [["failed", "new"], ["waited"]])
+        page = self.page(states=sum(State))
+        self.assertEqual([(each.state, each.retrying, each.waiting) for each in page.messages],
+                         2 * [("delayed", False, True)] + [("delayed", True, False)])
+        self.assertEqual((page.counts, page.waiting), (Counts(retrying=3), 2))
+        old = self.page(states=State.RETRYING)      # as the clients of state version 4 ask
+        self.assertEqual(([each.retrying for each in old.messages], old.waiting), (3 * [True], 0))
+
+    def test_an_aborted_transaction_leaves_a_message_waiting(self):
+        self.enqueue(b"q", b"a", b"b")
+        first, second = self.lease(2)
+        self.fine(queuecommands.encode_release([first[:2]], 50))
+        ((status, _),) = self.do(commands.encode_execute([
+            encode_promote(b"q", [first[0]]), queuecommands.encode_release([second[:2]], 50),
+            queuecommands.encode_ack([(0, 0)])]))
+        self.assertEqual((status, self.listed(states=State.WAITING)), (Status.ABORTED, "a"))
+
+    def test_state_version_4_has_no_waiting_messages(self):
+        self.machine.state_version = 4
         self.enqueue(b"q", b"a")
         self.fine(queuecommands.encode_release([self.lease()[0][:2]], 50))
-        self.assertEqual(self.page().counts, Counts(retrying=1))
+        for states in (State.WAITING, State.READY | listings.TELL_WAITING):
+            command = listings.encode_list_messages(Query(b"q", states, limit=0))
+            self.assertEqual(self.do(command), [(Status.MALFORMED, b"")])
+        self.machine.state_version = 5
+        self.assertEqual(self.listed(states=State.RETRYING | listings.TELL_WAITING), "a")
 
     def test_search(self):
         self.fill()
@@ -96,7 +130,8 @@ class ListingTest(MessageCase):
                 self.add_some(chance, 1)
                 now = {each.id: each.position for each in self.page(limit=1_000).messages}
                 stayed = {key: at for key, at in stayed.items() if now.get(key) == at}
-            self.assertEqual({at.state for at in stayed.values()} | {State.RETRYING}, set(State))
+            self.assertEqual({at.state for at in stayed.values()} | {State.RETRYING},
+                             set(State) - {State.WAITING})
             self.assertEqual([each for each in seen if each[0] in stayed], list(stayed.items()))
 
     def add_some(self, chance, count):

@@ -89,7 +89,7 @@ def relative_state(machine, slots, earliest_ms):
     queues, keys, *_, subscriptions, _, plans, _, _ = contents_of(machine)
     return (
         [(name, list(map(message, ready)),
-          sorted((time(due_ms), message(fields)) for due_ms, fields in delayed),
+          sorted((time(due_ms), message(fields), waits) for due_ms, fields, waits in delayed),
           [(delivery, time(until_ms), time(taken_ms), consumer, message(fields))
            for (delivery, until_ms, taken_ms, consumer), fields in leased],
           settings, [(key, number, time(until_ms)) for key, number, until_ms in dedup],

@@ -11,6 +11,7 @@ from raftnet.machine.snapshot.state import encode_state
 from raftnet.wire import (
     commands,
     kvcommands,
+    listings,
     moves,
     queuecommands,
     queueresults,
@@ -54,6 +55,17 @@ def lease(machine, queue):
 def bodies_of(machine, queue):
     return [body for _, body in commands.decode_messages(
         payload_of(machine, commands.encode_peek(queue, 99)))]
+
+
+class WaitingTest(unittest.TestCase):
+    def test_a_waiting_message_is_still_waiting_after_a_move(self):
+        source, target = new_shard(1), new_shard(2, time_ms=9_000)
+        enqueue(source, b"q", b"a")
+        payload_of(source, queuecommands.encode_release([lease(source, b"q")[:2]], 5_000))
+        move(source, target, b"q")
+        page = listings.decode_page(payload_of(target, listings.encode_list_messages(
+            listings.Query(b"q", listings.State.WAITING))))
+        self.assertEqual((len(page.messages), page.waiting), (1, 1))
 
 
 class ShardsCase(unittest.TestCase):

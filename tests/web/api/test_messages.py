@@ -140,12 +140,23 @@ class ChangeTest(MessagesCase):
 
 
 class ListingTest(MessagesCase):
+    async def test_a_waiting_task_has_its_name_and_is_not_retrying(self):
+        number = await self.queue.enqueue('{"task": "resize"}')
+        await self.client.release(await self.queue.lease(600), 3600)
+        page = (await self.get(f"{self.path}/messages?state=waiting")).json
+        self.assertEqual([(each["id"], each["task"], each["waiting"], each["retrying"])
+                          for each in page["messages"]], [(number, "resize", True, False)])
+        self.assertEqual({name: count for name, count in page["counts"].items() if count},
+                         {"waiting": 1})
+        self.assertEqual(await self.pages("state=retrying"), [[]])
+
     async def test_each_state_is_listed_and_found_by_id(self):
         ids = await self.one_in_each_state()
         index, found = self.cluster.machine.applied_index, {}
         for state, number in ids.items():
             page = (await self.get(f"{self.path}/messages?state={state}")).json
-            self.assertEqual((page["counts"], page["after"]), (dict.fromkeys(ids, 1), None))
+            self.assertEqual((page["counts"], page["after"]),
+                             (dict.fromkeys(ids, 1) | {"waiting": 0}, None))
             self.assertEqual(page["queue"], "jobs.dead" if state == "dead" else "jobs")
             (found[state],) = page["messages"]
             self.assertEqual((found[state]["id"], found[state]["text"]), (number, state))
@@ -192,7 +203,7 @@ class ListingTest(MessagesCase):
     async def test_wrong_queries(self):
         await self.queue.enqueue("a")
         for target, status, text in (
-                ("jobs/messages?state=failed", 400, "retrying, all, dead"),
+                ("jobs/messages?state=failed", 400, "retrying, waiting, all, dead"),
                 ("jobs/messages?limit=1001", 400, "1 to 1000"),
                 ("jobs/messages?after=%FF", 400, "cursor"), ("jobs/messages?after=9", 400, "9"),
                 ("jobs/messages?state=leased&after=ready.0.1", 400, "ready messages"),

@@ -48,6 +48,28 @@ class TabsTest(unittest.TestCase):
         self.page.call("Input.dispatchMouseEvent", type="mouseMoved", x=x, y=y)
         return f"document.elementFromPoint({x}, {y}).closest('.row')?.id"
 
+    def test_tasks_have_their_names_and_a_waiting_one_has_not_failed(self):
+        queue = self.client.queue("tasks")
+        waiting, running = queue.enqueue_batch(
+            [json.dumps({"task": name}) for name in (MARKUP, "resize")])
+        queue.lease(60)[0].nack(0, "Timeout")
+        self.client.release(queue.lease(60), 3_600)
+        queue.lease(3_600)
+        page = self.open("tasks/delayed")
+        self.shows(ROWS, [waiting])
+        self.shows("['.tab-retrying', '.tab-waiting[aria-current]', '.row .id b']"
+                   ".map(each => document.querySelector(each).textContent)",
+                   ["Retrying 0", "Waiting 1", f"#{waiting} {MARKUP}"])
+        page.sees("waiting, due in")
+        self.assertNotIn("Timeout", page.text)
+        page.click("text=History")
+        page.sees("Timeout")
+        page.click("text=Run now")
+        self.shows("document.querySelector('.tab-ready').textContent", "Ready 1")
+        page.run("location.hash = '#/workers'")
+        self.shows("document.querySelector('.held a[href*=tasks] + b')?.textContent", "resize")
+        page.sees(f"#{running}")
+
     def test_other_messages_in_the_dead_letter_queue_are_named(self):
         self.client.queue("fast").configure(dead_letter="slow")
         bury(self.client, "fast", ["boom"] * 2)

@@ -95,6 +95,8 @@ class RoutesTest(unittest.TestCase):
         queue = self.client.queue("states")
         ids = {"dead": bury(self.client, "states", ["<no>"])[0], "retrying": queue.enqueue("r")}
         queue.lease(60)[0].nack(3_600, "later")
+        ids["waiting"] = queue.enqueue(json.dumps({"task": "nap", "args": ["x" * 999]}))
+        self.client.release(queue.lease(60), 3_600)
         ids["running"], ids["behind"] = queue.enqueue_many(["a", "b"], group="g")
         queue.lease(3_600, consumer="me")
         ids |= {"scheduled": queue.enqueue("s", delay_s=600), "ready": queue.enqueue("x")}
@@ -109,6 +111,8 @@ class RoutesTest(unittest.TestCase):
         self.assertEqual([(rows[tab]["attempts"], rows[tab]["last"]["reason"])
                           for tab in ("dead", "retrying")], [(1, "<no>"), (1, "later")])
         self.assertEqual(rows["running"]["consumer"], "me")
+        self.assertEqual({tab: row["task"] for tab, row in rows.items() if "task" in row},
+                         {"waiting": "nap"})
         self.assertAlmostEqual(rows["scheduled"]["due"], time.time() + 600, delta=60)
         self.get("states/reasons", tab="dead")
         self.assertEqual(self.client.leader_status().last_index, before)

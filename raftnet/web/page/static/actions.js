@@ -11,6 +11,7 @@ export const ACTIONS = {
   ready: [CANCEL],
   scheduled: [action("Run", "Made ready", "promote", "Run now"), CANCEL],
   retrying: [action("Retry", "Made ready", "promote", "Retry now"), CANCEL],
+  waiting: [action("Run", "Made ready", "promote", "Run now"), CANCEL],
   running: [],
   behind: [CANCEL],
   dead: [

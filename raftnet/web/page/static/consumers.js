@@ -33,6 +33,7 @@ function message(each, now, hasQueues) {
       hasQueues && [name(each.queue.name), " "],
       `#${each.id}`,
     ),
+    each.task && h("b", {}, name(each.task)),
     h("span", {class: "body", dir: "auto"}, each.text === "" ? "(empty)" : each.text),
     h("span", {class: "about"}, `attempt ${each.attempt}`),
   );

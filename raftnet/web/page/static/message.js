@@ -8,7 +8,8 @@ const span = seconds => duration(Math.max(1, seconds));
 // The most important fact about the message in its state.
 function state({due, taken, sent, last}, kind, now) {
   if (taken) return `running for ${span(now - taken)}`;
-  if (due) return due > now ? `due in ${span(due - now)}` : "due now";
+  const prefix = kind === "waiting" ? "waiting, " : "";
+  if (due) return prefix + (due > now ? `due in ${span(due - now)}` : "due now");
   if (kind === "dead" && last) return `failed ${span(now - last.time)} ago`;
   return sent && `enqueued ${span(now - sent)} ago`;
 }
@@ -53,7 +54,8 @@ const step = (event, at, all) =>
 
 // `opened` has the parts that the user has expanded with `toggle`: "text" and "history".
 export function row(message, {kind, path, now, opened, toggle, buttons, isGone}) {
-  const {id, last, cut} = message;
+  const {id, last, cut, task} = message;
+  const title = h("b", {}, `#${id}`, task && [" ", name(task)]);
   const reason = kind === "dead" ? "reason final" : "reason";
   const expander = (part, label) =>
     h(
@@ -72,8 +74,10 @@ export function row(message, {kind, path, now, opened, toggle, buttons, isGone})
     h(
       "div",
       {},
-      h("p", {class: "id"}, h("b", {}, `#${id}`), " ", h("span", {}, state(message, kind, now))),
-      last && h("p", {class: last.failed ? reason : "about", dir: "auto"}, last.reason),
+      h("p", {class: "id"}, title, " ", h("span", {}, state(message, kind, now))),
+      last &&
+        kind !== "waiting" && // an earlier failure is only in its history
+        h("p", {class: last.failed ? reason : "about", dir: "auto"}, last.reason),
       "text" in opened
         ? h("p", {class: "text body whole", dir: "auto", tabindex: 0}, opened.text)
         : message.size === 0

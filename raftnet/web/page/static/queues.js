@@ -11,7 +11,7 @@ const COLUMNS = [
   ["ready", "Ready", "Messages that can be delivered now", "ready"],
   ["oldest_ready_ms", "Oldest", "Age of the oldest ready message"],
   ["leased", "Running", "Leased: delivered but not yet acknowledged", "running"],
-  ["delayed", "Delayed", "Scheduled or retrying", "delayed"],
+  ["delayed", "Delayed", "Scheduled, retrying or waiting", "delayed"],
   ["behind", "Behind", "Waiting for earlier messages of the same group", "behind"],
   ["waiting", "Consumers", "Sorts by the number of idle consumers"],
   ["in", "In/s"],

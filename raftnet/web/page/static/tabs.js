@@ -21,6 +21,7 @@ const TABS = {
     "No messages are waiting for a retry.",
     "Waiting for the next attempt, the next due first.",
   ],
+  waiting: ["Waiting", "No jobs are waiting.", "Paused without a failure, the next due first."],
   running: [
     "Running",
     "No messages are running.",
@@ -54,6 +55,7 @@ export function tabs(path, wanted, redraw, changed) {
     touched = -Infinity,
     job = null, // a bulk action
     hasBehind = false,
+    hasWaiting = false,
     holdsDead = false;
 
   // The ready messages of a dead-letter queue are shown like a Dead tab.
@@ -115,7 +117,7 @@ export function tabs(path, wanted, redraw, changed) {
 
   async function all(action) {
     const url = query(),
-      noun = kind() === "dead" ? "dead letter" : `${tab === "behind" ? "waiting" : tab} message`;
+      noun = kind() === "dead" ? "dead letter" : `${tab === "behind" ? "held-back" : tab} message`;
     if (found.limited) {
       const [{queue}, some] = [shown, found.tabs[tab]];
       const title = `Retry ${count(some, noun)}?`,
@@ -388,7 +390,8 @@ export function tabs(path, wanted, redraw, changed) {
       "nav",
       {class: "tabs", "aria-label": "Messages by state"},
       Object.entries(TABS)
-        .filter(([key]) => ({behind: hasBehind, dead: found.dead !== null})[key] ?? true)
+        .filter(([key]) => ({waiting: hasWaiting, behind: hasBehind})[key] ?? true)
+        .filter(([key]) => key !== "dead" || found.dead !== null)
         .map(([key, [title]]) =>
           link(
             key,
@@ -400,10 +403,12 @@ export function tabs(path, wanted, redraw, changed) {
     );
 
   function draw(details, now, canAct) {
-    if (!found && wanted === "delayed") tab = details.tabs.retrying ? "retrying" : "scheduled";
+    if (!found && wanted === "delayed")
+      tab = ["retrying", "waiting"].find(key => details.tabs[key]) ?? "scheduled";
     found = details;
     if (tab === "dead" && !found.dead) tab = "ready";
     hasBehind ||= found.behind > 0 || tab === "behind"; // stays true, so that the tabs do not jump
+    hasWaiting ||= found.tabs.waiting > 0 || tab === "waiting";
     holdsDead = found.holds_dead || (holdsDead && !found.ready);
     ask();
     anchor();
