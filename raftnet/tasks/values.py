@@ -122,10 +122,8 @@ def _compare(sent: Any, back: Any, place: _Place) -> None:
     elif isinstance(sent, list | tuple):
         same, pairs = len(sent) == len(back), zip(range(len(sent)), sent, back, strict=False)
     elif kind is dict:
-        same, pairs = len(sent) == len(back), zip(sent, sent.items(), back.items(), strict=False)
-        for key, (_, value), (key_back, value_back) in pairs if same else ():
-            _compare(key, key_back, place)
-            _compare(value, value_back, (*place, key))
+        same, pairs = len(sent) == len(back), zip(
+            [*sent, *sent], [*sent, *sent.values()], [*back, *back.values()], strict=False)
     elif kind in (set, frozenset):
         same, twins = sent == back, {item: item for item in back}
         pairs = ((item, item, twins[item]) for item in sent)
@@ -227,9 +225,10 @@ def _build(annotation: Any, writing: bool) -> _Convert:
         return _plain(NoneType if kind is None else kind if kind in _PLAIN else str)
     if args and name in ("Annotated", "Final", "Required", "NotRequired", "ReadOnly"):
         return _converter(args[0], writing)
-    if isinstance(kind, typing.NewType | typing.TypeVar):
-        return _converter(getattr(kind, "__supertype__", getattr(kind, "__bound__", 0)) or Any,
-                          writing)
+    if isinstance(kind, typing.NewType):
+        return _converter(kind.__supertype__, writing)
+    if isinstance(kind, typing.TypeVar):
+        return _converter(kind.__bound__ or Any, writing)
     if type(kind).__name__ == "TypeAliasType":
         return _lazy(lambda: _substituted(getattr(kind, "__value__", Any), kind, args), writing)
     if kind is typing.Union or kind is UnionType:
@@ -238,8 +237,7 @@ def _build(annotation: Any, writing: bool) -> _Convert:
         return _literal(args, writing)
     if isinstance(kind, type):
         if kind in _FORMS:
-            write, read, forms = _FORMS[kind]
-            return _through(kind, writing, write, read, forms)
+            return _through(kind, writing, *_FORMS[kind])
         if issubclass(kind, enum.Enum):
             inner = _union([type(each.value) for each in kind.__members__.values()], writing)
             return _through(kind, writing, lambda member: member.value, kind, object, inner)
@@ -331,12 +329,12 @@ def _literal(choices: tuple[Any, ...], writing: bool) -> _Convert:
 
 def _union(kinds: abc.Sequence[Any], writing: bool) -> _Convert:
     """Use the first member that fits. A number, a bool or None prefers its own type."""
-    members = [_converter(kind, writing) for kind in kinds if kind is not NoneType]
+    members = dict.fromkeys(_converter(kind, writing) for kind in kinds if kind is not NoneType)
     exact = {kind for kind in _PLAIN if kind in kinds and kind is not str}
 
     def attempt(value: Any, place: _Place) -> Any:
         misfits = []
-        for member in dict.fromkeys(members):
+        for member in members:
             try:
                 return member(value, place)
             except _Misfit as misfit:

@@ -14,8 +14,9 @@ from datetime import UTC, date, datetime, timedelta, timezone
 from decimal import Decimal
 from pathlib import Path
 from typing import Annotated, Any, Literal, NamedTuple, NewType, NotRequired, TypedDict
-from uuid import UUID
+from uuid import UUID, uuid4
 
+from raftnet.tasks import App, step
 from raftnet.tasks.values import DEPTH_MAX, SCALARS, decode, encode
 
 WHAT = "the argument 'x' of f"
@@ -389,3 +390,48 @@ class RefusalTest(unittest.TestCase):
                 refused += 1
                 self.assertRegex(str(error), rf"\A{WHAT}: .*\Z")
         self.assertGreater(refused, 300)
+
+
+class ThroughTasksTest(unittest.TestCase):
+    def setUp(self):
+        self.app = App("shop")
+        self.cluster = self.enterContext(self.app.testing())
+        self.seen = []
+
+    def echo(self, annotation, name="echo"):
+        """Return a task that passes its argument through a step."""
+        def same(value: annotation) -> annotation:
+            self.seen.append(value)
+            return value
+
+        @self.app.task(name=name)
+        def echo(value: annotation) -> annotation:
+            return step("same", same, value)
+        return echo
+
+    def test_random_values_go_through_a_task_and_back(self):
+        rng = random.Random(3)
+        for number in range(300):
+            annotation, make = random_type(rng)
+            value = make()
+            job = self.echo(annotation, str(number)).enqueue(value)
+            self.cluster.run()
+            self.assertEqual(described([self.seen.pop(), job.result()]), described([value] * 2))
+
+    def test_a_value_that_would_change_is_refused_at_enqueue(self):
+        for number, annotation in enumerate((Any, str, str | UUID)):
+            with self.assertRaisesRegex(TypeError, f"^the argument 'value' of {number}: UUID"):
+                self.echo(annotation, str(number)).enqueue(uuid4())
+        self.assertEqual(self.cluster.queued(), [])
+
+    def test_a_message_that_does_not_fit_is_retried_with_the_reason(self):
+        self.echo(Counted)
+        queue = self.app.client.queue("shop")
+        for args, reason in (([], "missing a required argument"), ([1], "1 is not the JSON form"),
+                             ([{"label": ""}], "LookupError: no label")):
+            job = queue.submit(json={"task": "echo", "args": args})
+            self.cluster.run(raises=False)
+            self.assertEqual(job.state(), "pending")
+            self.assertIn(reason, str(job.progress()))
+        self.cluster.run("1d", raises=False)
+        self.assertEqual((len(self.cluster.dead()), self.seen), (3, []))
