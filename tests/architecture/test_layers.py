@@ -150,6 +150,10 @@ FLOORS = {
     "tools": {"raftnet", "tools"},
     "tests": {"raftnet", "tools", "tests"},
 }
+# The only modules that import more than the standard library; a package stands for its modules.
+_DJANGO = {"django", "django_tasks"}
+THIRD_PARTY = {"raftnet.tasks.django": _DJANGO, "tests.tasks.djangoshop": _DJANGO,
+               "tests.tasks.long_django": _DJANGO, "tests.tasks.long_pydantic": {"pydantic"}}
 # Parts that must not know time, chance, threads, sockets or the system.
 PURE = {
     "raftnet.raft": {"socket", "select", "selectors", "time", "random", "os", "threading",
@@ -234,7 +238,8 @@ def import_faults(module: str, nodes: list[ast.AST]) -> list[str]:
         top = name.split(".")[0]
         where = f"{module}, line {line}: {name}"
         if top not in ("raftnet", "tools", "tests"):
-            if top not in sys.stdlib_module_names:
+            if top not in sys.stdlib_module_names and top not in THIRD_PARTY.get(
+                    module, THIRD_PARTY.get(module.rpartition(".")[0], ())):
                 faults.append(f"{where} is not of the standard library")
             forbidden = next((PURE[p] for p in PURE if module == p or module.startswith(p + ".")),
                              set())
@@ -404,6 +409,10 @@ class TestLayers(unittest.TestCase):
         self.assertIn("raftnet.client.blocking.link", found)
         self.assertEqual({name for name in found if "asyncio" in name or ".aio" in name}, set())
 
+    def test_only_django_loads_its_backend(self):
+        self.assertEqual([module for module, names in self.ever_imported.items()
+                          if module.startswith("raftnet") and "raftnet.tasks.django" in names], [])
+
     def test_lengths_and_left_overs(self):
         self.assert_none(self.text_faults)
 
@@ -468,6 +477,7 @@ class TestLayers(unittest.TestCase):
                 ("raftnet.web.api.call", "import raftnet.web.page.stream"),
                 ("raftnet.web.auth.callers", "import raftnet.web.sqs.dispatcher"),
                 ("raftnet.wire.frames", "import numpy"),
+                ("raftnet.tasks.app", "import django"),
                 ("tools.bench", "import yaml"),
                 ("tests.test_x", "import pytest"),
                 ("raftnet.server", "try:\n    pass\nexcept:\n    raise"),

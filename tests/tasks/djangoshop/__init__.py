@@ -1,0 +1,1 @@
+"""The Django project of long_django.py."""

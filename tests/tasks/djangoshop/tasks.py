@@ -1,0 +1,106 @@
+"""Django tasks. They and their signals leave notes in the queue shop/notes."""
+
+import asyncio
+import functools
+import os
+import signal
+import sys
+
+import django
+from django.db import connection
+from django.utils.safestring import mark_safe
+
+from raftnet.tasks import Reject, Retry, asleep, astep, sleep, step
+from raftnet.tasks.django import app, signals
+
+if django.VERSION >= (6,):
+    from django.tasks import task as _task
+else:
+    from django_tasks import task as _task
+
+task = functools.partial(_task, queue_name="shop")
+
+
+def note(text):
+    app.client.queue("shop/notes").enqueue(text)
+    return text
+
+
+def note_signal(name, task_result, **_):
+    stored = ""
+    if name == "finished" and task_result.backend != "forgetful":
+        stored = f", stored as {task_result.task.get_result(task_result.id).status}"
+    note(f"{name} {task_result.status}{stored}")
+
+
+for _name in ("enqueued", "started", "finished"):
+    getattr(signals, f"task_{_name}").connect(functools.partial(note_signal, _name), weak=False)
+
+
+@task
+def echo(*args, **kwargs):
+    note(f"echo {args}")
+    return mark_safe("<b>"), args, kwargs
+
+
+@task
+async def double(number):
+    await asyncio.sleep(0)
+    return 2 * number
+
+
+@task(takes_context=True)
+def flaky(context, failures):
+    if context.attempt <= failures:
+        raise KeyError(context.attempt)
+    return context.task_result.task.get_result(context.task_result.id).status
+
+
+@task
+async def broken():
+    raise KeyError("broken")
+
+
+@task(takes_context=True)
+def end(context, how):
+    if context.attempt > 1:
+        return "again"
+    if how == "kill":
+        os.kill(os.getpid(), signal.SIGKILL)
+    if how == "exit":
+        sys.exit(0)
+    if how in ("retry", "reject"):
+        raise Retry(0) if how == "retry" else Reject("no")
+    return object() if how == "object" else "a" * 2 ** 21
+
+
+@task
+def crash():
+    os.kill(os.getpid(), signal.SIGKILL)
+
+
+@task
+def nap(time):
+    first = step("first", note, "step")
+    sleep("nap", time)
+    return first
+
+
+@task
+async def async_nap(time):
+    first = await astep("first", note, "step")
+    await asleep("nap", time)
+    return first
+
+
+@task
+def query():
+    """Return whether a connection was open already, and leave one open."""
+    was_open = connection.connection is not None
+    connection.ensure_connection()
+    return was_open
+
+
+@task
+def is_imported(module):
+    return module in sys.modules

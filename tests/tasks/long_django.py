@@ -1,0 +1,300 @@
+"""The backend for django.tasks with real Django: in app.testing(), and on a node with a prefixed
+token. .ci/run uses Django 5.2 with django-tasks, and .ci/measure Django 6."""
+
+import asyncio
+import os
+import shlex
+import subprocess
+import sys
+import tempfile
+import unittest
+from datetime import UTC, datetime, timedelta
+from unittest import mock
+
+import django
+from django.core.exceptions import ImproperlyConfigured
+from django.db import connection, transaction
+from django.test import override_settings
+
+from raftnet.client import Client, MalformedError
+from raftnet.tasks.django import Backend, app, exceptions, task_backends
+from tests.documents import blocks
+from tests.support.secretfiles import secret_file
+from tests.systems import long_frameworks
+from tests.systems.long_frameworks import WORK
+from tools.processes import ROOT, LocalCluster, wait_until
+
+LIMIT_S = 30.0
+tasks = None        # the module, which needs Django's settings
+SUCCESS = ["enqueued READY", "finished SUCCESSFUL, stored as SUCCESSFUL", "started RUNNING"]
+FAILURE = ["enqueued READY", "finished FAILED, stored as FAILED", "started RUNNING"]
+
+
+def setUpModule():
+    global tasks
+    folder = unittest.enterModuleContext(tempfile.TemporaryDirectory(prefix="raftnet-"))
+    unittest.enterModuleContext(mock.patch.dict(
+        os.environ, DJANGO_SETTINGS_MODULE="tests.tasks.djangoshop.settings", SHOP_FOLDER=folder))
+    django.setup()
+    unittest.addModuleCleanup(connection.close)
+    from tests.tasks.djangoshop import tasks
+
+
+class Cases:
+    """Subclasses have `work`, which returns when the queue shop is empty."""
+
+    def setUp(self):
+        self.queue = app.client.queue("shop")
+        self.queue.configure(backoff="10ms", backoff_max="10ms", delivery_limit=4)
+        for name in ("shop/notes", "shop.dead"):
+            app.client.queue(name).dequeue_many(1000)
+
+    def finished(self, result, status="SUCCESSFUL"):
+        self.work()
+        result.refresh()
+        self.assertEqual(result.status, status, result.errors)
+        return result
+
+    def notes(self):
+        return [each.text for each in app.client.queue("shop/notes").dequeue_many(1000)]
+
+    def assert_notes(self, *expected):
+        found = []
+        wait_until(lambda: found.extend(self.notes()) or len(found) >= len(expected), LIMIT_S,
+                   "the signals have been sent")
+        self.assertCountEqual(found, expected)
+
+    def reason(self):
+        (letter,) = app.client.queue("shop.dead").inspect()[1]
+        app.client.queue("shop.dead").dequeue_many(1)
+        return letter.history[-1].text.decode()
+
+    def test_a_result_and_the_signals(self):
+        sent = tasks.echo.using(priority=7).enqueue((1,), b"a", self_={2: None})
+        self.assertEqual((sent.status, sent.started_at), ("READY", None))
+        self.finished(sent)
+        result = tasks.echo.get_result(sent.id)
+        self.assertEqual(result, sent)
+        self.assertEqual(result.return_value, ["<b>", [[1], "a"], {"self_": {"2": None}}])
+        self.assertEqual((result.attempts, result.task.priority), (1, 7))
+        self.assertTrue(result.enqueued_at <= result.started_at == result.last_attempted_at
+                        <= result.finished_at)
+        self.assert_notes(*SUCCESS, "echo ([1], 'a')")
+
+    def test_async_calls_and_tasks(self):
+        sent = asyncio.run(tasks.double.aenqueue(21))
+        self.work()
+        self.assertEqual(asyncio.run(tasks.double.aget_result(sent.id)).return_value, 42)
+        self.assert_notes(*SUCCESS)
+
+    def test_a_failure_names_the_file_and_line(self):
+        for task, args in ((tasks.flaky, [1]), (tasks.broken, [])):
+            result = self.finished(task.enqueue(*args), "FAILED")
+            (error,) = result.errors
+            self.assertEqual((error.exception_class, result.attempts), (KeyError, 1))
+            self.assertIn(f"in {task.name}\n", error.traceback)
+            self.assertIsNotNone(result.finished_at)
+            self.assertRegex(self.reason(), r"^KeyError: \S+ \(\S*djangoshop/tasks.py:\d+\)$")
+            self.assert_notes(*FAILURE)
+
+    def test_retries(self):
+        retrying = tasks.flaky.using(backend="retrying")
+        result = self.finished(retrying.enqueue(2))
+        self.assertEqual((result.return_value, result.attempts, len(result.errors)),
+                         ("RUNNING", 3, 2))
+        self.assert_notes(*SUCCESS, *["started RUNNING"] * 2)
+        for task, attempts in ((retrying, 3), (retrying.using(backend="patient"), 4)):
+            result = self.finished(task.enqueue(9), "FAILED")
+            self.assertEqual((result.attempts, len(result.errors)), (attempts, attempts))
+            self.assert_notes(*FAILURE, *["started RUNNING"] * (attempts - 1))
+
+    def test_other_endings(self):
+        self.assertEqual(self.finished(tasks.end.enqueue("retry")).return_value, "again")
+        self.assert_notes(*SUCCESS, "started RUNNING")
+        for how, backend, error in (("reject", "retrying", "Reject"), ("large", "retrying", "Task"),
+                                    ("exit", "default", "SystemExit"),
+                                    ("object", "default", "TypeError")):
+            result = self.finished(tasks.end.using(backend=backend).enqueue(how), "FAILED")
+            self.assertIn(error, result.errors[0].exception_class.__name__)
+            self.assert_notes(*FAILURE)
+
+    def test_a_redriven_task_runs_again(self):
+        result = self.finished(tasks.flaky.enqueue(1), "FAILED")
+        self.assert_notes(*FAILURE)
+        app.client.queue("shop.dead").redrive()
+        self.assertEqual((self.finished(result).attempts, len(result.errors)), (2, 1))
+        self.assert_notes(*SUCCESS[1:])
+
+    def test_steps_and_sleep(self):
+        for task in (tasks.nap, tasks.async_nap):
+            result = self.finished(task.enqueue("50ms"))
+            self.assertEqual((result.return_value, result.attempts), ("step", 1))
+            self.assert_notes(*SUCCESS, "step")
+
+    def test_run_after(self):
+        at = datetime.fromtimestamp(app.connection.now() + 0.3, UTC)
+        result = self.finished(tasks.double.using(run_after=at).enqueue(1))
+        self.assertGreater(result.started_at, at - timedelta(milliseconds=1))
+        self.assertEqual(tasks.double.get_result(result.id).task.run_after, at)
+        self.assert_notes(*SUCCESS)
+
+    def test_priorities(self):
+        mail = app.client.queue("shop/mail")        # which the real pool does not serve
+        priorities = (-100, -51, -50, -10, -1, 0, 1, 9, 10, 50, 99, 100)
+        for priority in priorities:
+            tasks.echo.using(queue_name="shop/mail", priority=priority).enqueue(priority)
+        self.assertEqual([each.json()["args"][0] for each in mail.dequeue_many(100)],
+                         [100, 50, 99, 10, 1, 9, 0, -10, -1, -50, -100, -51])
+
+    def test_ids_without_a_result(self):
+        later = datetime.now(UTC) + timedelta(days=1)
+        cancelled = tasks.double.using(run_after=later).enqueue(1)
+        self.assertEqual(tasks.double.get_result(cancelled.id), cancelled)
+        self.assertTrue(self.queue.job(int(cancelled.id.split(":")[1])).cancel())
+        for id in (cancelled.id, "", 1, "shop:", "shop:0", "shop:-1", "shop:99999", "other:1",
+                   "shop:" + "9" * 19, "shop:" + "9" * 5000):
+            with self.assertRaises(exceptions.TaskResultDoesNotExist, msg=id):
+                tasks.double.get_result(id)
+
+    def test_old_database_connections_are_closed(self):
+        results = [tasks.query.enqueue() for _ in range(3)]
+        self.assertEqual([self.finished(each).return_value for each in results], [False] * 3)
+        self.assert_notes(*SUCCESS * 3)
+
+    def test_a_message_imports_only_allowed_modules(self):
+        for name, reason in (
+                ("colorsys.rgb_to_hls", "option MODULES"), ("double", "option MODULES"),
+                ("tests.tasks.djangoshop.tasks2.double", "option MODULES"),
+                ("django.contrib.contenttypes.__main__.run", "option MODULES"),
+                ("django.contrib.contenttypes.models.ContentType", "has no task"),
+                ("tests.tasks.djangoshop.tasks.note", "has no task")):
+            self.queue.enqueue(json={"task": name})
+            self.work()
+            (letter,) = app.client.queue("shop.dead").inspect()[1]
+            self.assertEqual(letter.history[-1].deliveries, 4)
+            self.assertIn(reason, self.reason())
+        self.queue.enqueue("text")
+        self.work()
+        self.assertIn("not a task", self.reason())
+        job = self.queue.submit(json={"task": tasks.is_imported.module_path, "args": ["wave"],
+                                      "errors": 1, "django": 2})
+        self.queue.enqueue(json={"task": "wave.open"})
+        self.work()
+        self.assertIs(job.result(LIMIT_S), False)
+        self.assertIs(self.finished(tasks.is_imported.enqueue("wave")).return_value, False)
+        self.assert_notes(*SUCCESS, *SUCCESS[1:])
+
+
+class InMemoryTest(Cases, unittest.TestCase):
+    def setUp(self):
+        self.cluster = self.enterContext(app.testing())
+        super().setUp()
+
+    def work(self):
+        self.cluster.run("1m", raises=False)
+
+    def test_run_after_beyond_the_longest_delay(self):
+        result = tasks.double.using(run_after=datetime.now(UTC) + timedelta(days=70)).enqueue(1)
+        self.cluster.run("69d")
+        self.assertEqual(self.finished(result, "READY").attempts, 0)
+        self.cluster.run("36h")
+        self.assertEqual(self.finished(result).attempts, 1)
+
+    def test_a_task_that_is_cancelled_while_it_sleeps_has_failed(self):
+        result = self.finished(tasks.nap.enqueue("1h"), "READY")
+        self.queue.job(int(result.id.split(":")[1])).cancel()
+        self.assertIn("cancelled", self.finished(result, "FAILED").errors[0].traceback)
+
+    def test_no_key_outlives_keep(self):
+        for backend, time in (("forgetful", 0), ("default", "1d")):
+            results = [tasks.flaky.using(backend=backend).enqueue(count) for count in (0, 1)]
+            self.work()
+            self.cluster.run(time)
+            self.assertEqual(list(app.client.kv_list("shop")), [])
+            with self.assertRaises(exceptions.TaskResultDoesNotExist):
+                results[0].refresh()
+
+    def test_a_test_keeps_its_transaction(self):
+        with transaction.atomic():
+            self.assertIs(self.finished(tasks.query.enqueue()).return_value, True)
+            self.assertFalse(transaction.get_rollback())
+        connection.close()
+
+    def test_times_without_time_zones(self):
+        with override_settings(USE_TZ=False):
+            at = datetime.now() + timedelta(seconds=30)
+            result = self.finished(tasks.double.using(run_after=at).enqueue(1))
+            self.assertLess(abs(result.started_at - at), timedelta(seconds=1))
+
+    def test_bad_settings_and_arguments(self):
+        for options in ({"RETRIES": -1}, {"RETRIES": "1"}, {"MODULES": "shop"}, {"retries": 1}):
+            with self.assertRaisesRegex(ImproperlyConfigured, "invalid OPTIONS"):
+                Backend("default", {"OPTIONS": options})
+        with self.assertRaisesRegex(MalformedError, "KEEP"):
+            Backend("default", {"OPTIONS": {"KEEP": "long"}})
+        with (mock.patch.object(task_backends["default"], "modules", []),
+              self.assertRaisesRegex(ImproperlyConfigured, "option MODULES")):
+            tasks.double.enqueue(1)
+        for value in (object(), float("nan"), "\ud800"):
+            with self.assertRaises(TypeError):
+                tasks.double.enqueue(value)
+        self.assertEqual((self.cluster.queued(), app.queues), ([], ["shop", "shop/mail"]))
+
+
+class OnNodeTest(Cases, unittest.TestCase):
+    OPTIONS = ()
+
+    @classmethod
+    def setUpClass(cls):
+        cluster = cls.enterClassContext(LocalCluster(1, secret=secret_file())).start()
+        with Client(cluster.addresses, secret=secret_file()) as root:
+            url = root.create_token("shop", prefix="shop")
+        app.attach(cls.enterClassContext(Client(url)))
+        pool = cls.enterClassContext(subprocess.Popen(
+            [sys.executable, *WORK, "raftnet.tasks.django:app", "--setup", "django:setup", "-q",
+             "shop", "--processes", "1", *cls.OPTIONS], cwd=ROOT, stderr=subprocess.DEVNULL,
+            env=os.environ | {"RAFTNET_SERVERS": url}))
+        cls.addClassCleanup(pool.terminate)
+
+    def work(self):
+        def is_empty():
+            found = self.queue.describe()
+            return not found.ready + found.delayed + found.leased
+        wait_until(is_empty, LIMIT_S, "the jobs are done")
+
+    def test_a_killed_worker(self):
+        result = self.finished(tasks.end.enqueue("kill"))
+        self.assertEqual((result.return_value, len(set(result.worker_ids))), ("again", 2))
+        self.assert_notes(*SUCCESS, "started RUNNING")
+        self.queue.configure(delivery_limit=1)
+        result = self.finished(tasks.crash.enqueue(), "FAILED")
+        self.assertIn("SIGKILL", result.errors[0].traceback)
+
+
+class InThreadsTest(OnNodeTest):
+    OPTIONS = ("--concurrency", "2")
+
+
+class ManualTest(long_frameworks.ProjectCase):
+    """The project of docs/django.md, whose app needs no option MODULES."""
+
+    def test_the_examples(self):
+        del self.variables["DJANGO_SETTINGS_MODULE"]
+        self.python("-m", "django", "startproject", "project", ".")
+        self.write("shop/__init__.py", "")
+        page = list(blocks.read("raftnet/docs/django.md"))
+        for block in page:
+            if block.language == blocks.PYTHON:
+                path = self.folder / block.text.split()[1]
+                text = block.text if django.VERSION >= (6,) else block.text.replace(
+                    "from django.tasks", "from django_tasks")
+                if path.name == "settings.py":
+                    text = f'{path.read_text("utf-8")}INSTALLED_APPS += ["shop"]\n{text}'
+                path.write_text(text, "utf-8")
+        self.assertIn("Ran 1 test", self.python("manage.py", "test").stderr)
+        id = self.python("manage.py", "shell", "-v0", "-c", "from shop.tasks import total; "
+                         "print(total.enqueue([1, 2]).id)").stdout.strip()
+        (command,) = (block.text for block in page if "raftnet work" in block.text)
+        variable, _, _, *arguments = shlex.split(command.replace("\\\n", ""))
+        self.python(*WORK, *arguments, "--burst", "--processes", "1", **dict([variable.split("=")]))
+        self.assertEqual(self.client.queue("default").job(int(id.split(":")[1])).result(0), 3)
