@@ -59,7 +59,8 @@ workloads:
   job         acknowledge a job with a result; jobs are leased 100 at a time
   workers     drain a queue of jobs that do nothing with worker processes;
               the kinds are work, work-prefetch, consume and consume-async,
-              and on request celery, dramatiq and huey, which need Redis
+              and on request task, task-keep (which stores results), and
+              celery, dramatiq and huey, which need Redis
   backlog     fill one queue, restart a node and drain the queue; reports
               memory, disk space and times; the kinds are plain and ttl
 

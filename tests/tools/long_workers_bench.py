@@ -14,7 +14,9 @@ from tools.measure.benchworkers import KINDS
 
 COMMIT = "5a991f6"
 GAINS = {"work": 1.8, "work-prefetch": 2.5, "consume": 3.5, "consume-async": 3.5}
-AHEAD = (("work", "celery"), ("work", "dramatiq"), ("work-prefetch", "huey"))
+AHEAD = (("work", "celery"), ("work", "dramatiq"), ("work-prefetch", "huey"),
+         ("task", "celery"), ("task", "dramatiq"))
+TASK_SHARE = 0.85       # of the rate of a bare function
 
 
 def bench_against_release(case: unittest.TestCase, *words: str) -> dict[str, dict]:
@@ -34,6 +36,8 @@ class WorkerRatesTest(unittest.TestCase):
         for kind, gain in GAINS.items():
             timelimits.at_least(f"{kind}: jobs per second, relative to {COMMIT}",
                                 lines[kind]["ratios"]["jobs_per_s"], gain)
+        timelimits.at_least("task: jobs per second, relative to work",
+                            lines["task"]["jobs_per_s"] / lines["work"]["jobs_per_s"], TASK_SHARE)
         for kind, peer in AHEAD:
             timelimits.at_least(f"{kind}: rate, compared with {peer} on a syncing Redis",
                                 lines[kind]["jobs_per_s"], lines[peer]["jobs_per_s"], "jobs/s")

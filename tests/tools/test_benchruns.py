@@ -155,11 +155,11 @@ class RunsTest(unittest.TestCase):
             self.assertGreater(line["jobs_per_s"], 0)
 
     def test_consumers(self):
-        self.check_workers("consume")
+        self.check_workers("consume", "task")
 
     @only_measured
     def test_the_other_workers(self):
-        self.check_workers("work", "work-prefetch", "consume-async")
+        self.check_workers("work", "work-prefetch", "consume-async", "task-keep")
 
     def test_backlog(self):
         (line,) = self.lines("--work backlog --kinds ttl --fill 200 --payload 10K --idle 1ms")

@@ -31,17 +31,19 @@ def cluster_of(checkout: str, nodes: int) -> LocalCluster:
 
 
 def alternate(measure: Callable[[str, bool], Figures], arguments: argparse.Namespace,
-              peers: Collection[str] = ()) -> Iterator[dict]:
+              peers: Collection[str] = (), unreleased: Collection[str] = ()) -> Iterator[dict]:
     """Measure each of `arguments.kinds` once per round, then yield a summary of each.
 
     `measure(kind, other)` performs one run, on the checkout `arguments.against` if `other` is true.
-    The kinds in `peers` are other systems, which have no such run.
+    The kinds in `peers` are other systems, which have no such run. Neither have the kinds in
+    `unreleased`, because the other checkout may lack their feature.
     """
     runs: dict[str, dict[bool, list[Figures]]] = {
         kind: {False: [], True: []} for kind in arguments.kinds}
     for number in range(arguments.runs):
         for kind, found in runs.items():
-            sides = [False, True] if arguments.against and kind not in peers else [False]
+            is_compared = arguments.against and kind not in peers and kind not in unreleased
+            sides = [False, True] if is_compared else [False]
             for other in reversed(sides) if number % 2 else sides:
                 found[other].append(measure(kind, other))
     for kind, found in runs.items():

@@ -1,13 +1,15 @@
 """The part of bench.py's worker loads that runs in the workers: one job, for each system.
 
 The processes import this file as the top-level module `benchjobs`, and raftnet from the checkout
-that is measured. It therefore uses only the API of released versions, and nothing from `tools`.
+that is measured. It therefore uses nothing from `tools`, and only the API of released versions,
+except for tasks.
 The environment variable BENCH_JOBS holds the settings of the run, as JSON.
 """
 
 import asyncio
 import fcntl
 import functools
+import itertools
 import json
 import os
 from collections.abc import Callable, Iterator
@@ -17,6 +19,7 @@ from typing import Any
 VARIABLE = "BENCH_JOBS"
 QUEUE = "bench"
 NUMBER_BYTES = 10           # each body starts with its number
+_BATCH_BYTES = 500_000
 _RUN = json.loads(os.environ.get(VARIABLE, "{}"))
 
 
@@ -56,6 +59,24 @@ def _queue(client: str) -> Any:
 def work(**options: int) -> None:
     """Run a worker pool."""
     _queue("Client").work(handle, _RUN["processes"], **options)
+
+
+def _set_up_task(kind: str) -> tuple[Any, Any]:
+    """Return an app and its task. Like the other systems' tasks, `task` stores no result."""
+    tasks = import_module("raftnet.tasks").App(QUEUE, _RUN["servers"], 60)
+    return tasks, tasks.task(job, **{"keep": 0} if kind == "task" else {})
+
+
+def fill_tasks(count: int, size: int) -> None:
+    """Enqueue the calls of the task."""
+    calls = map(_task.bind, bodies(count, size))
+    while batch := list(itertools.islice(calls, 1 + _BATCH_BYTES // (size + 100))):
+        app.enqueue(batch)
+
+
+def work_tasks() -> None:
+    """Run a worker pool for the app."""
+    app.client.work("benchjobs:app", processes=_RUN["processes"])
 
 
 def consume() -> None:
@@ -98,3 +119,5 @@ def fill(count: int, size: int) -> None:
 
 if "redis" in _RUN:
     app, _send = _set_up_peer(_RUN["kind"], _RUN["redis"])
+elif _RUN.get("kind", "").startswith("task"):
+    app, _task = _set_up_task(_RUN["kind"])

@@ -59,6 +59,7 @@ OWN = {
     "consume": Kind(1_500, _call("consume()"), is_pool=False),
     "consume-async": Kind(1_500, _call("consume_async()"), is_pool=False),
 }
+TASKS = {"task": Kind(500, _call("work_tasks()")), "task-keep": Kind(500, _call("work_tasks()"))}
 PEERS = {
     "celery": Kind(400, ["-m", "celery", "-A", "benchjobs", "worker", "-c", "{}", "-l", "ERROR",
                          "--without-gossip", "--without-mingle", "--without-heartbeat"]),
@@ -66,7 +67,7 @@ PEERS = {
     "huey": Kind(1_000, ["-m", "huey.bin.huey_consumer", "benchjobs.app", "-q", "-k", "process",
                          "-w", "{}"]),
 }
-KINDS = OWN | PEERS
+KINDS = OWN | TASKS | PEERS
 
 
 def check_done(tally: bytes, jobs: int) -> None:
@@ -110,8 +111,11 @@ class _Run:
         """Measure the checkout's workers on its nodes."""
         cluster = self._stack.enter_context(cluster_of(self._checkout, self._arguments.local))
         queue = self._stack.enter_context(Client(cluster.start().endpoint, _STALL_S)).queue(QUEUE)
-        queue.enqueue_many(benchjobs.bodies(self._jobs, self._arguments.payload))
         self._settings["servers"] = cluster.addresses
+        if self._kind in TASKS:
+            self._fill("fill_tasks")
+        else:
+            queue.enqueue_many(benchjobs.bodies(self._jobs, self._arguments.payload))
         figures = self._drain([node.pid for node in cluster.nodes if node.pid])
         self._wait(lambda: not queue.describe().held_bytes, "all jobs are acknowledged")
         return figures
@@ -126,10 +130,13 @@ class _Run:
         if redis.returncode is not None:
             raise self._failure("redis-server exited")
         self._settings["redis"] = f"redis://{HOST}:{port}"
-        filling = _call(f"fill({self._jobs}, {self._arguments.payload})")
+        self._fill("fill")
+        return self._drain([redis.pid])
+
+    def _fill(self, function: str) -> None:
+        filling = _call(f"{function}({self._jobs}, {self._arguments.payload})")
         if self._start([sys.executable, *filling]).wait():
             raise self._failure("the jobs could not be enqueued")
-        return self._drain([redis.pid])
 
     def _start(self, command: list[str]) -> subprocess.Popen:
         environment = own_environment() | {
@@ -206,5 +213,5 @@ def measure_workers(arguments: argparse.Namespace) -> Iterator[dict]:
     for kind in arguments.kinds:
         if kind in PEERS:
             _check_installed(kind)
-    for line in alternate(measure, arguments, PEERS):
+    for line in alternate(measure, arguments, PEERS, TASKS):
         yield line | {"processes": arguments.clients, "jobs": _jobs(line["kind"], arguments)}
