@@ -7,11 +7,11 @@ import os
 import unittest
 from unittest import mock
 
-from raftnet.client import Client, MalformedError
+from raftnet.client import Client, ErrorCode, MalformedError
 from raftnet.client.workers import process
 from raftnet.security.secret import read_secret
 from tests.client import faketls
-from tests.client.fakenode import FakeCluster
+from tests.client.fakenode import FakeCluster, Refuse
 from tests.support.secretfiles import secret_file
 from tests.workers import apps
 from tests.workers.pools import PoolCase
@@ -60,6 +60,17 @@ class Starting(AppCase):
             self.assertEqual(self.work("--max-jobs=1", CLUSTER=node.address)[0], 0)
             self.assertEqual(other.queue("seen").size().messages, 2)
         self.assertEqual(self.follower.connections, [])
+
+    def test_a_refusal_by_the_apps_cluster(self):
+        node = self.other_node()
+        node.script.append(Refuse(ErrorCode.FORBIDDEN))
+        status, err = self.work(CLUSTER=node.address)
+        self.assertEqual((status, err.count("\n"), "FORBIDDEN" in err), (1, 1, True))
+
+    def test_a_token_needs_no_rights_for_the_default_queue(self):
+        self.queue.enqueue(call("report"))
+        self.leader.script.append(Refuse(ErrorCode.FORBIDDEN))
+        self.assertEqual((self.work("-s", self.leader.address)[0], self.seen()), (0, ["jobs"]))
 
     def test_the_secret_applies_to_the_apps_cluster(self):
         node = self.other_node()
@@ -123,12 +134,13 @@ class Tasks(AppCase):
 
     def test_an_overdue_thread_ends_its_process_but_only_it_uses_an_attempt(self):
         self.enterContext(mock.patch.multiple(process, CANCEL_S=0.05, _PROBE_S=600))
-        self.queue.enqueue_batch([call("hang", name="bystander"), call("hang", 0.05)])
-        self.start_pool(APP, concurrency=2)
-        self.until(lambda: len(self.logged()) == 2, "both jobs have ended")
+        self.queue.enqueue_batch([call("hang", None, "free"), call("hang", 600, "long"),
+                                  call("hang", 0.05)])
+        self.start_pool(APP, concurrency=3)
+        self.until(lambda: len(self.logged()) == 3, "all jobs have ended")
         self.assertEqual(self.reasons(), {call("hang", 0.05): ["time limit"]})
         self.assertEqual({job["task"]: job["outcome"] for job in self.logged()},
-                         {"bystander": "retry", "hang": "dead-lettered"})
+                         {"free": "retry", "long": "retry", "hang": "dead-lettered"})
 
 
 if __name__ == "__main__":
