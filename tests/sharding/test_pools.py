@@ -12,6 +12,7 @@ from raftnet.client.calls import consuming, leases
 from raftnet.client.workers import intake, settling, stalls
 from raftnet.client.workers.cluster import Cluster
 from raftnet.client.workers.combined import Combined
+from raftnet.wire.queuecommands import Setting
 from tests.sharding.stores import WAIT_S, StoreCase, store_of
 from tests.support import forks
 from tests.workers.pools import LIMIT_S, PoolCase
@@ -115,6 +116,15 @@ class PoolTest(OutageCase):
             self.assertFalse(pool.ended.done())
         pool.ended.result(LIMIT_S)
         self.check_ran_once(5)
+
+    def test_an_app_starts_during_the_outage_and_is_deployed_after_it(self):
+        self.client, queue = self.new_client(1, 1.0), self.operator.queue("here/shop")
+        with self.away():
+            queue.enqueue(json={"task": "nap", "args": [0]})
+            self.start_pool("tests.workers.shop:app", ["here/shop"])
+            self.until_drained(queue)
+        self.until(lambda: self.operator.queue("there/shop").describe().settings[
+            Setting.DELIVERY_LIMIT] == 7, "the settings are applied")
 
     def test_a_queue_moves_to_the_shard_that_then_fails(self):
         self.enterContext(mock.patch.object(settling, "_REQUESTS_MAX", 1))

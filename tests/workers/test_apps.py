@@ -4,6 +4,7 @@ limit."""
 import json
 import logging
 import os
+import re
 import unittest
 from unittest import mock
 
@@ -114,6 +115,19 @@ class Tasks(AppCase):
         (waiting,) = (record for record in self.records if "wait" in record.getMessage())
         self.assertRegex(waiting.getMessage(), r"^jobs: wait, message 3, attempt 1, .*: waiting$")
         self.assertEqual(waiting.levelno, logging.INFO)
+
+    def test_a_traceback_begins_in_the_task(self):
+        for concurrency in (1, 2):
+            self.records.clear()
+            self.client.queue("here/shop").enqueue_batch([
+                '{"task": "fail"}', '{"task": "fail_async"}', '{"task": "nap", "args": [3600]}'])
+            self.burst(function="tests.workers.shop:app", queues=["here/shop"],
+                       concurrency=concurrency)
+            found = {record.job["task"]: (record.job["outcome"],
+                                          re.findall(r'File ".*, in (\S+)', record.traceback))
+                     for record in self.records if hasattr(record, "job")}
+            self.assertEqual(found, {"fail": ("dead-lettered", ["fail"]), "nap": ("waiting", []),
+                                     "fail_async": ("dead-lettered", ["fail_async"])})
 
     def test_each_concurrent_job_has_a_thread(self):
         self.burst(*[call("meet")] * apps.MEETING, function=APP, concurrency=apps.MEETING)

@@ -1,0 +1,23 @@
+"""An app of raftnet.tasks with queues under two roots, for the tests of pools."""
+
+import contextlib
+
+from raftnet.tasks import App, sleep
+
+app = App("here/shop", around=[contextlib.nullcontext])
+app.configure("there/shop", delivery_limit=7)
+
+
+@app.task
+def nap(seconds: int) -> None:
+    sleep("nap", seconds)
+
+
+@app.task(retries=0)
+def fail() -> None:
+    raise ValueError("plain")
+
+
+@app.task(retries=0)
+async def fail_async() -> None:
+    raise ValueError("async")
