@@ -18,6 +18,11 @@ def fail() -> None:
     raise ValueError("plain")
 
 
+@app.task
+def misuse() -> None:
+    app.client.queue("").size()
+
+
 @app.task(retries=0)
 async def fail_async() -> None:
     raise ValueError("async")

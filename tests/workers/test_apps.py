@@ -129,6 +129,13 @@ class Tasks(AppCase):
             self.assertEqual(found, {"fail": ("dead-lettered", ["fail"]), "nap": ("waiting", []),
                                      "fail_async": ("dead-lettered", ["fail_async"])})
 
+    def test_a_reason_names_only_the_users_code(self):
+        self.client.queue("here/shop").enqueue_batch(['{"task": "misuse"}', '{"task": "gone"}'])
+        self.burst(function="tests.workers.shop:app", queues=["here/shop"])
+        self.assertRegex(self.outcomes()["misuse"], r"\(tests/workers/shop.py:\d+\)$")
+        self.assertEqual([record.traceback for record in self.records if "gone" in record.msg],
+                         ["LookupError: this worker has no task 'gone'"])
+
     def test_each_concurrent_job_has_a_thread(self):
         self.burst(*[call("meet")] * apps.MEETING, function=APP, concurrency=apps.MEETING)
         self.assertEqual([job["outcome"] for job in self.logged()], ["done"] * apps.MEETING)

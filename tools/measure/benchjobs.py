@@ -96,7 +96,7 @@ def consume_async() -> None:
 # --- other task queues
 
 
-def _set_up_peer(kind: str, url: str) -> tuple[object, Callable[[str], object]]:
+def _set_up_peer(kind: str, url: str) -> tuple[Any, Callable[[str], object]]:
     """Return the system's application object, and its function that enqueues a job."""
     if kind == "celery":
         celery = import_module("celery").Celery(__name__, broker=url)

@@ -11,7 +11,6 @@ import socket
 import sys
 import traceback
 from collections.abc import Callable, Iterator
-from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
 from raftnet.client.client import Client
@@ -127,11 +126,12 @@ def _is_async(function: Function, concurrency: int) -> bool:
                          "or use more processes instead")
 
 
-def _from_task(frames: TracebackType | None) -> TracebackType | None:
-    """Return the traceback from the user's first frame on, or None if it has none."""
+def _begin_at_task(error: BaseException) -> None:
+    """Drop the frames before the user's first one from the traceback."""
+    frames = error.__traceback__
     while frames and str(frames.tb_frame.f_globals.get("__name__")).split(".")[0] in _RUNNERS:
         frames = frames.tb_next
-    return frames
+    BaseException.with_traceback(error, frames)
 
 
 class _Worker:
@@ -231,9 +231,10 @@ class _Worker:
             self._channel.send((SUCCEEDED, message.delivery))
             return
         if error is not None:           # drop our own frame; the exception may be immutable
-            frames = error.__traceback__ and error.__traceback__.tb_next
-            BaseException.with_traceback(error, self._app and _from_task(frames) or frames)
+            BaseException.with_traceback(error, error.__traceback__ and error.__traceback__.tb_next)
         ending = ending or ending_after(error, with_place=True)
+        if error is not None and self._app is not None:
+            _begin_at_task(error)
         is_failure = error is not None and not is_request(error) and ending.verb != "release"
         trace = "".join(traceback.format_exception(error)) if is_failure else ""
         self._channel.send(Finished(message.delivery, ending, trace,
