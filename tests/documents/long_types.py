@@ -4,7 +4,7 @@
 
 Each example becomes a module in which its lines keep their numbers, so errors name the page and the
 line. An example inherits `client`, and the imports of the examples before it on its page.
-`typed_calls.py` is checked too.
+One that begins with a file name can be imported by the others. `typed_*.py` are checked too.
 """
 
 import ast
@@ -19,7 +19,7 @@ from tests.documents import blocks
 from tools.processes import ROOT
 
 # The only packages that may be missing. `shop` is the reader's Django project.
-THIRD_PARTY = ("boto3", "celery", "django", "httpx", "shop")
+THIRD_PARTY = ("boto3", "celery", "django", "fastapi", "httpx", "PIL", "shop")
 _CONFIG = f"""\
 [mypy]
 mypy_path = {ROOT}
@@ -52,12 +52,14 @@ def main(checker: list[str]) -> int:
     """Print the errors, and return the checker's exit status."""
     pages = ["README.md", *sorted(glob.glob("raftnet/docs/*.md", root_dir=ROOT))]
     modules = [(page, source) for page in pages for source in modules_of(page)]
-    calls = "tests/documents/typed_calls.py"
-    modules.append((calls, Path(ROOT, calls).read_text("utf-8")))
+    modules += [(path, Path(ROOT, path).read_text("utf-8"))
+                for path in sorted(glob.glob("tests/documents/typed_*.py", root_dir=ROOT))]
     with tempfile.TemporaryDirectory() as folder:
         Path(folder, "mypy.ini").write_text(_CONFIG)
         for number, (_, source) in enumerate(modules):
             Path(folder, f"example{number}.py").write_text(source, "utf-8")
+            if name := re.search(r"(?m)^# (\w+\.py)", source):
+                Path(folder, name[1]).write_text(source, "utf-8")
         done = subprocess.run([*checker, "."], cwd=folder, check=False, text=True,
                               stdout=subprocess.PIPE)
     print(re.sub(r"\S*example(\d+)\.py", lambda name: modules[int(name[1])][0], done.stdout))

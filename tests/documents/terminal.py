@@ -113,6 +113,11 @@ class Terminal(contextlib.ExitStack):
                 os.chmod(file.fileno(), 0o700)
                 file.write(_NETCAT)
 
+    @property
+    def servers(self) -> str:
+        """The addresses of the page's cluster, once it has one."""
+        return self._environment["RAFTNET_SERVERS"]
+
     # --- what a reader does
 
     def read(self, block: Block) -> None:

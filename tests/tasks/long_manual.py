@@ -1,0 +1,145 @@
+"""The programs of tasks.md, with FastAPI, Pillow, pytest and OpenTelemetry, which .ci/run installs.
+
+    python -m unittest tests.tasks.long_manual
+"""
+
+import re
+import signal
+import socketserver
+import subprocess
+import sys
+import threading
+import unittest
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+from tests.documents import blocks
+from tests.documents.terminal import Terminal
+from tests.systems.long_frameworks import LIMIT_S, WORK, ProjectCase
+from tools.processes import HOST, wait_until
+
+BLOCKS = blocks.read("raftnet/docs/tasks.md")
+FILES = {name[1]: block.text for block in BLOCKS if (name := re.match(r"# (\w+\.py)", block.text))}
+ORDER = """
+import pathlib, shop
+from fastapi.testclient import TestClient
+from PIL import Image
+Image.new("RGB", (400, 800)).save("cat.png")
+print(repr(shop.thumbnail.enqueue(pathlib.Path("cat.png")).result(100)))
+with TestClient(shop.api) as web:
+    id = web.post("/orders?to=ada@example.com", json=[1, 2, 3]).json()
+    shop.checkout.job(id).result(100)
+    print(web.get(f"/orders/{id}").json())
+print(shop.report.enqueue().result(100))
+"""
+TRACED = """
+from opentelemetry import trace
+from opentelemetry.sdk.trace import TracerProvider
+from opentelemetry.sdk.trace.export import SimpleSpanProcessor
+from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
+from albums import app, publish, resize
+trace.set_tracer_provider(provider := TracerProvider())
+provider.add_span_processor(SimpleSpanProcessor(exporter := InMemorySpanExporter()))
+@app.task(retries=0)
+async def failing():
+    raise KeyError
+with app.testing() as cluster:
+    with trace.get_tracer("web").start_as_current_span("request"):
+        publish.enqueue(7), failing.enqueue()
+    cluster.run("2d", raises=False)
+spans = {span.context.span_id: span for span in exporter.get_finished_spans()}
+assert len({span.context.trace_id for span in spans.values()}) == 1
+print(*sorted({f"{spans[span.parent.span_id].name}>{span.name}:{span.status.status_code.name}"
+               for span in spans.values() if span.parent}))
+"""
+
+
+class Supplier(BaseHTTPRequestHandler):
+    def do_GET(self):
+        self.send_response(200)
+        self.end_headers()
+        self.wfile.write(f"{self.path[1:]}.10".encode())
+
+    def log_message(self, *_):
+        pass
+
+
+class MailServer(socketserver.StreamRequestHandler):
+    """Refuses its first connection, and then collects the text of each mail."""
+
+    def handle(self):
+        self.server.mails.append("")
+        self.wfile.write(b"220 ready\r\n" if self.server.mails[1:] else b"421 busy\r\n")
+        for line in self.rfile:
+            if line.lower() == b"data\r\n":
+                self.wfile.write(b"354 continue\r\n")
+                self.server.mails[-1] = b"".join(iter(self.rfile.readline, b".\r\n")).decode()
+            self.wfile.write(b"221 bye\r\n" if line.lower() == b"quit\r\n" else b"250 ok\r\n")
+
+
+class ManualTest(ProjectCase):
+    @classmethod
+    def setUpClass(cls):
+        super().setUpClass()
+        for name, text in FILES.items():
+            cls.write(name, text)
+
+    def serve(self, server):
+        self.enterContext(server)
+        threading.Thread(target=server.serve_forever).start()
+        self.addCleanup(server.shutdown)
+        return f"{HOST}:{server.server_address[1]}"
+
+    def start_pool(self, app, folder, variables):
+        pool = self.enterContext(subprocess.Popen(
+            [sys.executable, *WORK, app, "--processes", "2"], cwd=folder, env=variables,
+            stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True))
+        self.addCleanup(pool.terminate)
+        return pool
+
+    def test_the_shop_has_at_most_60_lines_with_its_tests(self):
+        lines = (FILES["shop.py"] + FILES["test_shop.py"]).splitlines()
+        self.assertLessEqual(len([line for line in lines if line.strip()]), 60)
+
+    def test_the_tests_pass_without_a_cluster(self):
+        ended = self.python("-m", "pytest", "-q", RAFTNET_SERVERS="not an address")
+        self.assertIn("3 passed", ended.stdout)
+
+    def test_the_shop_on_real_nodes(self):
+        mail = socketserver.TCPServer((HOST, 0), MailServer)
+        mail.mails = []
+        pool = self.start_pool("shop:app", self.folder, self.variables | {
+            "SMTP_HOST": self.serve(mail),
+            "SUPPLIER": f"http://{self.serve(ThreadingHTTPServer((HOST, 0), Supplier))}"})
+        self.assertEqual(self.python("-c", ORDER).stdout,
+                         "PosixPath('cat-small.png')\n6.30\nNone\n")
+        wait_until(lambda: not self.unfinished(self.client.queue("shop")), LIMIT_S, "all is done")
+        self.assertRegex("|".join(mail.mails), r"^\|Subject: Order [-0-9a-f]{36}\s+Total: 6.30\s+$")
+        self.assertEqual([(each.name, each.rule) for each in self.client.schedules()],
+                         [("task:report", "0 3 * * *")])
+        self.assertEqual(self.client.queue("shop/supplier").describe().settings["rate"], 10)
+        pool.send_signal(signal.SIGTERM)
+        log = pool.communicate(timeout=LIMIT_S)[0]
+        for line in (r"shop: checkout, message \d+, attempt 1, \S+ s: waiting", "failed jobs: 0",
+                     r"mail_receipt, .* retry in .*SMTPConnectError.*from shop.py:\d+\)"):
+            self.assertRegex(log, line)
+
+    def test_the_other_examples(self):
+        terminal = self.enterContext(Terminal())
+        terminal.take(blocks.Step("raftnet cluster", None), "tasks.md")
+        self.start_pool("pictures:app", self.folder,
+                        self.variables | {"RAFTNET_SERVERS": terminal.servers})
+        for block in BLOCKS:
+            if block.language == blocks.CONSOLE:
+                terminal.read(block)
+            elif block.text not in FILES.values():
+                self.assertEqual(self.python("-c", block.text, RAFTNET_SERVERS=terminal.servers
+                                             ).stdout, blocks.printed(block))
+
+    def test_each_run_is_a_span_of_opentelemetry(self):
+        self.assertEqual(self.python("-c", TRACED).stdout.split()[3:], [
+            "publish>mail:UNSET", "publish>resize:UNSET", "request>failing:ERROR",
+            "request>publish:UNSET"])
+
+
+if __name__ == "__main__":
+    unittest.main()
