@@ -114,7 +114,10 @@ class App(Application):
             self, function, name, definition.signature,
             {"queue": self.name, "keep": _KEEP_S, **options})       # type: ignore[typeddict-item]
         self._definitions[name] = definition
-        self._task_queues.add(task.options["queue"])
+        self._task_queues.add(queue := task.options["queue"])
+        if retries:
+            most = self._deployment.most_retries
+            most[queue] = max(most.get(queue, (0, "")), (retries, name))
         return task
 
     def configure(self, queue: str | None = None, /, **settings: int | Time) -> None:

@@ -1,5 +1,6 @@
 """Deployment: the queue settings and schedules that an app declares, and applying them."""
 
+import logging
 from datetime import tzinfo
 from typing import Any
 
@@ -18,6 +19,7 @@ class Deployment:
 
     def __init__(self, queue: str) -> None:
         self._key = f"{queue}/schedules"
+        self.most_retries: dict[str, tuple[int, str]] = {}      # by queue, with the task's name
         self._settings: dict[str, dict[str, Any]] = {}
         self._schedules: dict[tuple[str, str], dict[str, Any]] = {}     # by queue and name
 
@@ -56,17 +58,22 @@ class Deployment:
             if settings:
                 client.queue(queue).configure(**settings)
         item = client.kv_get(self._key)
-        earlier, scheduled = item.json() if item else [], sorted({q for q, _ in self._schedules})
-        for queue in dict.fromkeys([*queues, *earlier]):
-            for old in client.schedules(queue):
-                if old.name.startswith(_PREFIX) and (queue, old.name) not in self._schedules:
-                    client.queue(queue).unschedule(old.name)
-        if not scheduled and earlier:
-            client.kv_delete(self._key)
-        elif scheduled != earlier:
-            client.kv_put(self._key, json=scheduled)
+        earlier = item.json() if item else []
+        scheduled = sorted({queue for queue, _ in self._schedules})
         for (queue, name), options in self._schedules.items():
             try:
                 client.queue(queue).schedule(name, **options)
             except MalformedError as error:
                 raise MalformedError(f"the schedule {name}: {error}") from error
+        for queue in dict.fromkeys([*queues, *earlier]):
+            for old in client.schedules(queue):
+                if old.name.startswith(_PREFIX) and (queue, old.name) not in self._schedules:
+                    client.queue(queue).unschedule(old.name)
+        if scheduled != earlier:
+            client.execute([{"put": self._key, "json": scheduled} if scheduled
+                            else {"delete": self._key}])
+        for queue, (retries, task) in self.most_retries.items():
+            if 0 < client.queue(queue).describe().settings["delivery_limit"] <= retries:
+                logging.getLogger("raftnet").warning(
+                    "%s has %d retries, but the delivery limit of its queue allows fewer: add "
+                    "app.configure(%r, delivery_limit=%d)", task, retries, queue, retries + 1)

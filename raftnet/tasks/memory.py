@@ -35,9 +35,13 @@ class MemoryClient(Client):
         return self._machine.time_ms
 
     def next_deadline_ms(self) -> int | None:
-        """Return when the next delay, lease or time to live ends."""
+        """Return when the next delay, lease or time to live ends, or a rate allows a delivery."""
         with self._applying:
-            return self._machine.next_deadline_ms()
+            machine = self._machine
+            rates = [-(-queue.free_ns // 1_000_000)
+                     for queue in machine.executor.queues.by_name.values() if queue.ready()]
+            return min(filter(None, [machine.next_deadline_ms(),
+                                     *(due for due in rates if due > self.time_ms)]), default=None)
 
     def set_time(self, time_ms: int) -> None:
         """Move the clock forward."""

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, TypeVar
 
-from raftnet.client import Bound, Client, LeasedMessage, Listed
+from raftnet.client import Client, LeasedMessage, Listed
 from raftnet.client.values.checks import milliseconds
 from raftnet.client.values.endings import ACK, Ending, ending_after, is_request
 from raftnet.client.values.times import Time
@@ -74,11 +74,9 @@ class TestCluster(Connection):
                     contextvars.copy_context().run(self._run_job, message, raises)
                     has_run = True
             if not has_run:
-                due_ms = min(filter(None, [memory.next_deadline_ms(), end_ms + 1,
-                                           *map(self._rate_due_ms, queues)]))
-                is_over = due_ms > end_ms
+                due_ms = memory.next_deadline_ms() or end_ms + 1
                 memory.set_time(min(due_ms, end_ms))
-                if is_over:
+                if due_ms > end_ms:
                     return
 
     def _has_tasks(self, queue: str) -> bool:
@@ -86,13 +84,6 @@ class TestCluster(Connection):
         return queue in self._app.queues or any(
             not first.origin and read_body(first.message)
             for first in self.client.queue(queue).inspect(1)[1])
-
-    def _rate_due_ms(self, queue: str) -> int | None:
-        """Return when to try again if the queue's rate holds its messages back."""
-        found = self.client.queue(queue).describe()
-        if found.bound != Bound.RATE:
-            return None
-        return self._memory.time_ms + max(round(50 / found.settings["rate"]), 1)   # a twentieth
 
     def _run_job(self, message: LeasedMessage, raises: bool) -> None:
         try:

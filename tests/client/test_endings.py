@@ -142,6 +142,16 @@ class SettlingTest(test_consuming.ConsumerCase):
         self.assertEqual({message.text: message.deliveries for message in self.queue.lease(60, 5)},
                          dict.fromkeys("01234", 1))
 
+    def test_release_in_a_transaction(self):
+        first, second = self.queue.lease(60, 2)
+        self.assertEqual(self.client.execute([{"release": first, "delay": 5}]), [(Outcome.DONE,)])
+        with self.assertRaisesRegex(RefusedError, "operation 2 failed"):
+            self.client.execute([{"release": second}, {"release": first}])
+        self.assertEqual((first.settled, second.settled), (True, False))
+        self.now.let_pass(5)
+        self.assertEqual({message.text: message.deliveries for message in self.queue.lease(60, 5)},
+                         dict.fromkeys("0234", 1))
+
     def test_an_older_cluster(self):
         self.cluster.machine.state_version = 3
         first, second, third = self.queue.lease(60, 3)

@@ -7,6 +7,7 @@ from tests.documents.blocks import Block
 
 DOCUMENTS = {
     "demonstration.md": "tests/tools/test_demo.py plays the same",
+    "django.md": "needs Django: tasks/long_django.py runs it",
     "files.md": "tests/wire compares its tables and examples",
     "sqs.md": "needs the SDKs: long_with_examples.py and long_with_celery.py in web/sqs run it",
     "tasks.md": "needs FastAPI and pytest: tasks/long_manual.py runs it",

@@ -1,10 +1,12 @@
 """The same workflows in app.testing(), on a real node, with a prefixed token, and during moves."""
 
 import asyncio
+import logging
 import threading
 import unittest
 from collections import Counter
 from decimal import Decimal
+from unittest import mock
 from uuid import uuid4
 
 from raftnet.client import Client, JobError
@@ -195,9 +197,8 @@ class OnNodes(Workflows):
         client = cls.enterClassContext(Client(servers, WAIT_S))
         app.attach(client)
         cls.addClassCleanup(setattr, app, "_given", None)
-        app.deploy()
-        pool = WorkerPool([client.queue(name) for name in app.queues], app,
-                          **{"processes": 1, "setup": tasks.check_often} | options)
+        cls.enterClassContext(mock.patch.object(logging.getLogger("raftnet"), "disabled", True))
+        pool = WorkerPool(client, app, **{"processes": 1, "setup": tasks.check_often} | options)
         thread = threading.Thread(target=pool.run)
         thread.start()
         cls.addClassCleanup(thread.join)

@@ -165,8 +165,9 @@ class Routes(unittest.TestCase):
             WEB.root.queue(name).enqueue("x")
         own, foreign = (WEB.root.queue(name).lease(600)[0] for name in ("own.q", "foreign.q"))
         self.assertEqual(WEB.ask(token, "POST", f"/reject/{foreign.receipt}").status, 410)
-        step = f'[{{"reject": "{foreign.receipt}"}}]'
-        self.assertEqual(WEB.ask(token, "POST", "/execute", step).status, 409)
+        for verb in ("reject", "release"):
+            step = f'[{{"{verb}": "{foreign.receipt}"}}]'
+            self.assertEqual(WEB.ask(token, "POST", "/execute", step).status, 409)
         self.assertEqual(foreign.ack().name, "DONE")
         for _ in range(2):
             answer = WEB.ask(token, "POST", f"/reject/{own.receipt}", idempotency_key="k")
