@@ -11,7 +11,13 @@ from datetime import UTC, datetime, timedelta
 from unittest import mock
 
 import raftnet
-from raftnet.client import AsyncClient, JobError, MalformedError, RaftnetError, RefusedError
+from raftnet.client import (
+    AsyncClient,
+    JobError,
+    MalformedError,
+    RaftnetError,
+    RefusedError,
+)
 from raftnet.tasks import App, Reject, current, gather, sleep, then
 from tests.sharding.stores import clusters_of
 from tools.processes import ROOT
@@ -67,7 +73,7 @@ class DeclaringTest(AppCase):
                 ("time_limit must be", lambda: app.task(time_limit=0)(print)),
                 ("^keep: ", lambda: app.task(keep="long")(print)),
                 ("unknown option countdown", lambda: note.using(countdown=5)),
-                ("with a time zone", lambda: note.using(at=datetime(2030, 1, 1))),  # noqa: DTZ001
+                ("with a time zone", lambda: note.using(at=datetime(2030, 1, 1))),
                 ("either delay or at", lambda: note.using(at=datetime.now(UTC), delay=1)),
                 ("queue name must be", lambda: note.using(queue="")),
                 ("priority", lambda: note.using(priority=8).enqueue()),

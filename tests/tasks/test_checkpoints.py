@@ -101,7 +101,7 @@ class CrashTest(FaultCase):
         job = self.app.task(name="parent")(lambda: sum(gather("all", [child.bind()] * 5))).enqueue()
 
         def kill(_):
-            if 0 < len(list(self.client.kv_list("shop/jobs/"))) < 6 and not self.seen:
+            if 1 < len(list(self.client.kv_list("shop/jobs/"))) < 6 and not self.seen:
                 self.seen.append("killed")
                 raise Killed
 
@@ -233,6 +233,13 @@ class FailedCheckpointTest(FaultCase):
         self.cluster.run("1m")
         self.assertEqual(self.seen, ["first", "first", "second", "follow-up"])
 
+    def test_a_hook_cannot_hide_that_the_steps_were_not_read(self):
+        self.app.around.append(lambda _: contextlib.suppress(NoAnswerError))
+        job = self.app.task(name="first")(lambda: step("first", int)).enqueue()
+        with self.before_requests(mock.Mock(side_effect=[NoAnswerError("timed out", True)])):
+            self.cluster.run(raises=False)
+        self.assertEqual(job.state(), "pending")
+
     def test_a_step_waits_for_memory_instead_of_running_again(self):
         def refuse(number):
             if 2 <= number <= 4:
@@ -275,7 +282,7 @@ class RulesTest(AppCase):
                 ("the result of task", object),
                 ("inside a step", lambda: step("a", then, note.bind())),
                 ("sleep needs", lambda: sleep("a", "soon")),
-                ("sleep needs", lambda: sleep("a", datetime(2030, 1, 1))),  # noqa: DTZ001
+                ("sleep needs", lambda: sleep("a", datetime(2030, 1, 1))),
                 ("cannot have a delay", lambda: gather("a", [note.using(delay=1).bind()])),
                 ("cannot have a delay", lambda: gather("a", [note.using(dedup=1).bind()])),
                 ("parent's group", lambda: gather("a", [note.using(group=b"7").bind()])),

@@ -1,10 +1,11 @@
 """The same workflows in app.testing(), on a real node, with a prefixed token, and during moves."""
 
 import asyncio
+import contextlib
 import logging
-import threading
 import unittest
 from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
 from decimal import Decimal
 from unittest import mock
 from uuid import uuid4
@@ -189,21 +190,23 @@ class InMemoryTest(Workflows, unittest.TestCase):
         self.assertEqual(self.new_keys(), ["jobs"])
 
 
-class OnNodes(Workflows):
-    """`serve` connects the app, and starts a pool."""
-
-    @classmethod
-    def serve(cls, servers, **options):
-        client = cls.enterClassContext(Client(servers, WAIT_S))
+@contextlib.contextmanager
+def serve(servers, **options):
+    """Connect the app and run a quiet pool. Yields the client."""
+    with (Client(servers, WAIT_S) as client, mock.patch.object(app, "_given"),
+          mock.patch.object(logging.getLogger("raftnet"), "disabled", True),
+          ThreadPoolExecutor() as threads):
         app.attach(client)
-        cls.addClassCleanup(setattr, app, "_given", None)
-        cls.enterClassContext(mock.patch.object(logging.getLogger("raftnet"), "disabled", True))
         pool = WorkerPool(client, app, **{"processes": 1, "setup": tasks.check_often} | options)
-        thread = threading.Thread(target=pool.run)
-        thread.start()
-        cls.addClassCleanup(thread.join)
-        cls.addClassCleanup(pool.stop)
+        ended = threads.submit(pool.run)
+        try:
+            yield client
+        finally:
+            pool.stop()
+            ended.result()
 
+
+class OnNodes(Workflows):
     def until(self, condition):
         return wait_until(condition, WAIT_S, "the jobs have ended")
 
@@ -212,7 +215,7 @@ class RealNodeTest(OnNodes, unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         (cluster,) = cls.enterClassContext(clusters_of(1))
-        cls.serve(cluster.endpoint, processes=2)
+        cls.enterClassContext(serve(cluster.endpoint, processes=2))
 
     def test_a_child_that_crashes_on_its_last_attempt_ends_the_wait(self):
         self.assertRegex(self.result(tasks.watches.enqueue(self.log, "crashes")),
@@ -224,7 +227,8 @@ class PrefixedTokenTest(OnNodes, unittest.TestCase):
     def setUpClass(cls):
         (cluster,) = cls.enterClassContext(clusters_of(1, secret=secret_file()))
         with Client(cluster.endpoint, WAIT_S) as root:
-            cls.serve(root.create_token("shop", prefix="shop"), concurrency=4)
+            url = root.create_token("shop", prefix="shop")
+        cls.enterClassContext(serve(url, concurrency=4))
 
 
 class MovingTest(OnNodes, unittest.TestCase):
@@ -234,7 +238,7 @@ class MovingTest(OnNodes, unittest.TestCase):
     def setUpClass(cls):
         clusters = cls.enterClassContext(store_of(2))
         cls.operator = cls.enterClassContext(Client(clusters[0].endpoint, WAIT_S))
-        cls.serve(clusters[0].endpoint, concurrency=4)
+        cls.enterClassContext(serve(clusters[0].endpoint, concurrency=4))
 
     def result(self, job):
         owner = shards.where(self.operator, [b"shop"])[0]

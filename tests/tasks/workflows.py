@@ -198,3 +198,15 @@ def too_large(log: str, where: str) -> str:
     if where == "then":
         then(*[report.bind(log, text[:1000])] * 2100)
     return text if where == "result" else ""
+
+
+@app.task
+def large_step(log: str) -> list[int]:
+    def when_on() -> str:
+        note(log, "step")
+        with app.client.watch(f"{log}/on") as events:
+            next(event for event in events if event.type == "put")
+        note(log, "returning")
+        return "x" * 500_000
+
+    return [len(step("large", when_on)), *map(int, gather("one", [square.bind(3)]))]
