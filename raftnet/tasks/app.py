@@ -56,6 +56,7 @@ class App(Application):
         self._own = Connection(lambda: Client(servers, timeout_s, secret=secret))
         self._given: Connection | None = None       # by a worker or a test
         self._definitions: dict[str, Definition] = {}
+        self._described: tuple[LeasedMessage | None, dict[str, Any] | None] = None, None
         self._task_queues = {name}
         self._deployment = Deployment(name)
 
@@ -189,7 +190,9 @@ class App(Application):
         return self._definitions[name]
 
     def describe(self, message: LeasedMessage) -> tuple[str, float | None]:
-        name = (read_body(message.data) or {"task": ""})["task"]
+        body = read_body(message.data)
+        self._described = message, body     # the job starts next, and need not parse it again
+        name = "" if body is None else body["task"]
         task = self._definitions.get(name)
         return name, None if task is None else task.time_limit_s
 
@@ -202,7 +205,8 @@ class App(Application):
         return await (run.call_async() if run.task.is_async else asyncio.to_thread(run.call))
 
     def _run_of(self, message: LeasedMessage) -> Run:
-        if (body := read_body(message.data)) is None:
+        (described, body), self._described = self._described, (None, None)
+        if (body := body if described is message else read_body(message.data)) is None:
             raise Reject(_NOT_A_TASK)
         return Run(self.find(body["task"]), message, body, self.connection, self.around,
                    self._definitions)

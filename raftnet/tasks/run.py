@@ -45,6 +45,7 @@ class Definition:
 
 
 _POLL_S = 0.01
+_NOTHING = contextlib.nullcontext()
 Hook = Callable[[RunningJob], contextlib.AbstractContextManager[Any]]
 active: contextvars.ContextVar["Run | None"] = contextvars.ContextVar("raftnet task", default=None)
 
@@ -78,22 +79,28 @@ class Run:
         """Run a plain task. Returns the result if the pool has to acknowledge the message."""
         if self._parent and self._drop_orphan():
             return None
-        value = None
+        value, token = None, active.set(self)
         try:
-            with self._running():
-                value = self.task.function(*self._args, **self._kwargs)
+            with self._surroundings():
+                try:
+                    value = self.task.function(*self._args, **self._kwargs)
+                except BaseException as error:  # noqa: BLE001  # raised again unless it is Leaving
+                    self._raise_unless_leaving(error)
+                self._raise_failure()
             return self._end(value)
         except (Exception, SystemExit) as error:
             self._fail(error)
             raise
+        finally:
+            active.reset(token)
 
     async def call_async(self) -> object:
         """Run an async task in the same way. Requests are sent from threads."""
         if self._parent and await asyncio.to_thread(self._drop_orphan):
             return None
-        value = None
+        value, token = None, active.set(self)
         try:
-            with self._running():
+            with self._surroundings(), self._stopping():
                 value = await self.task.function(*self._args, **self._kwargs)
             while self.store.wait_s is not None and self.store.open:
                 await asyncio.sleep(_POLL_S)        # else a parallel step would be repeated
@@ -101,6 +108,8 @@ class Run:
         except (Exception, SystemExit) as error:
             await asyncio.to_thread(self._fail, error)
             raise
+        finally:
+            active.reset(token)
 
     @property
     def _is_plain(self) -> bool:
@@ -112,39 +121,44 @@ class Run:
                 children.drop(self.store)
         return self.message.settled
 
-    @contextlib.contextmanager
-    def _running(self) -> Iterator[None]:
-        """Enter the hooks. They do not see a wait, and cannot hide a failed checkpoint."""
+    def _surroundings(self) -> contextlib.AbstractContextManager[Any]:
+        """Enter the trace and the hooks. They see a failed checkpoint, but not a wait."""
+        if not (self._hooks or tracing.is_needed(self.body)):
+            return _NOTHING
         with contextlib.ExitStack() as stack:
-            stack.callback(active.reset, active.set(self))
-            stack.enter_context(self._stopping())
-            if tracing.is_needed(self.body):
-                stack.enter_context(tracing.incoming(self.message, self.body))
+            stack.enter_context(tracing.incoming(self.message, self.body))
             for hook in self._hooks:
                 stack.enter_context(hook(self.job))
-            with self._stopping():
-                try:
-                    yield
-                except SystemExit as error:     # the pool would acknowledge the message alone
-                    if self.store.is_used or self.follow_ups or self.with_ack:
-                        raise RuntimeError("a task with steps or follow-ups called sys.exit(): "
-                                           "return instead") from error
-                    raise
+            return stack.pop_all()
 
     @contextlib.contextmanager
     def _stopping(self) -> Iterator[None]:
-        """Stop Leaving, and raise the error of a failed checkpoint even if the task caught it."""
+        """End a block at Leaving. `call` does without this, which is slow for a short task."""
         try:
             yield
-        except Leaving:
-            pass
-        except BaseExceptionGroup as group:     # from a TaskGroup
-            if (others := group.split(Leaving)[1]) is not None:
-                raise others from None
+        except BaseException as error:  # noqa: BLE001  # raised again unless it is Leaving
+            self._raise_unless_leaving(error)
+        self._raise_failure()
+
+    def _raise_unless_leaving(self, error: BaseException) -> None:
+        if isinstance(error, SystemExit) and (
+                self.store.is_used or self.follow_ups or self.with_ack):
+            # The pool would acknowledge the message without them.
+            raise RuntimeError("a task with steps or follow-ups called sys.exit(): return instead"
+                               ) from error
+        rest: BaseException | None = error
+        if isinstance(error, BaseExceptionGroup) and error.subgroup(Leaving):      # a TaskGroup
+            rest = error.split(Leaving)[1]
+        if rest is not None and not isinstance(rest, Leaving):
+            raise rest
+
+    def _raise_failure(self) -> None:
+        """Raise the error of a failed checkpoint, even if the task or a hook has caught it."""
         if self.store.failure is not None:
             raise self.store.failure
 
     def _end(self, value: object) -> object:
+        self._raise_failure()
         if self.store.wait_s is not None:
             with self._stopping():
                 children.release(self.store)

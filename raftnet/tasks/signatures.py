@@ -2,6 +2,7 @@
 
 import functools
 import inspect
+import operator
 import sys
 import typing
 from collections import abc
@@ -39,8 +40,8 @@ class Signature:
 
     def _convert(self, writing: bool, args: Any, kwargs: Any) -> tuple[list[Any], dict[str, Any]]:
         by_position, by_name = self._plan(writing, len(args), *kwargs)
-        return ([convert(value) for convert, value in zip(by_position, args, strict=True)],
-                {name: convert(kwargs[name]) for name, convert in by_name})
+        return (list(map(operator.call, by_position, args)),
+                {name: convert(kwargs[name]) for name, convert in by_name} if by_name else {})
 
     def _make_plan(self, writing: bool, count: int,
                    *names: str) -> tuple[list[_Convert], list[tuple[str, _Convert]]]:
