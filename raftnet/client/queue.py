@@ -291,9 +291,9 @@ class Queue:
             now_ms, page = queue.inspect(100, state="delayed", find="KeyError")
             now_ms, page = queue.inspect(100, state="delayed", find="KeyError", after=page.after)
 
-        `state`: "ready", "delayed", "leased", "behind" or "all". "scheduled" and "retrying" select
-        the delayed messages before and after their first delivery. With `id` or `find`, the default
-        is "all".
+        `state`: "ready", "delayed", "leased", "behind" or "all". "scheduled", "retrying" and
+        "waiting" select the delayed messages that were never delivered, that failed, and that were
+        released with a delay. With `id` or `find`, the default is "all".
         `id`: only the message with this id.
         `find`: only messages with this text in their body or in a failure reason. The case of ASCII
         letters is ignored.

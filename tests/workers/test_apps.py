@@ -9,7 +9,7 @@ import unittest
 from unittest import mock
 
 from raftnet.client import Client, ErrorCode, MalformedError
-from raftnet.client.workers import process
+from raftnet.client.workers import forwarding, process
 from raftnet.security.secret import read_secret
 from tests.client import faketls
 from tests.client.fakenode import FakeCluster, Refuse
@@ -135,6 +135,12 @@ class Tasks(AppCase):
         self.assertRegex(self.outcomes()["misuse"], r"\(tests/workers/shop.py:\d+\)$")
         self.assertEqual([record.traceback for record in self.records if "gone" in record.msg],
                          ["LookupError: this worker has no task 'gone'"])
+
+    def test_a_pool_of_a_release_gets_no_name_because_it_cannot_read_one(self):
+        self.enterContext(mock.patch.object(forwarding, "levels", lambda: None))
+        self.burst(call("report"), function=APP)
+        self.assertEqual([(job["outcome"], job.get("task")) for job in self.logged()],
+                         [("done", None)])
 
     def test_each_concurrent_job_has_a_thread(self):
         self.burst(*[call("meet")] * apps.MEETING, function=APP, concurrency=apps.MEETING)
