@@ -19,6 +19,7 @@ from raftnet.client import (
     RefusedError,
     Reject,
 )
+from raftnet.config import WireConfig
 from raftnet.tasks.calls import Operation, dumps
 
 DAY_S = 86_400
@@ -26,6 +27,7 @@ DELAY_MAX_S = 30 * DAY_S
 KEPT_S = 90 * DAY_S
 FULL_WAIT_S = 60.0      # how long a step's result waits for memory, before the step is repeated
 _FULL_PAUSE_S = 0.5
+_BYTES_MAX = WireConfig().message_bytes_max
 _CLUSTER_LIMITS = ("keys_max", "dedup_ids_max", "kept_reply_bytes_max")     # not the job's fault
 
 
@@ -100,21 +102,25 @@ class Checkpoints:
             with self.guarded():
                 while True:
                     try:
-                        self._execute([self.put()])
+                        self._execute([self._put()])
                         return
                     except RefusedError as error:
                         if error.code != ErrorCode.FULL or time.monotonic() >= end:
                             raise
                     time.sleep(_FULL_PAUSE_S)
 
-    def put(self) -> Operation:
+    def _put(self) -> Operation:
         """Return the operation that stores all entries."""
-        return {"put": self.key, "value": dumps(self.entries), "ttl": KEPT_S}
+        if len(value := dumps(self.entries)) > _BYTES_MAX:
+            raise RefusedError(ErrorCode.TOO_LARGE, "the stored results of this job are too large: "
+                               f"{len(value)} bytes (maximum: {_BYTES_MAX}); store the data "
+                               "elsewhere, and return its location")
+        return {"put": self.key, "value": value, "ttl": KEPT_S}
 
     def save(self, *operations: Operation) -> list[Any]:
         """Store all entries in one transaction with these operations, and return their results."""
-        with self.lock:
-            return self.execute([*operations, self.put()])[:-1]
+        with self.lock, self.guarded():
+            return self._execute([*operations, self._put()])[:-1]
 
     def execute(self, operations: list[Operation]) -> list[Any]:
         """Run a transaction, if the job still has its lease."""

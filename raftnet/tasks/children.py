@@ -126,7 +126,7 @@ def _collect(store: Checkpoints, name: str, entry: dict[str, Any], errors: bool,
 
 def release(store: Checkpoints) -> None:
     """Store the entries and give the message back, until the job's wait is over."""
-    message, seconds, awaited = store.message, store.wait_s, store.awaited
+    message, seconds, awaited = store.message, store.wait_s, list(store.awaited)
     found = store.save(
         *({"get": _job_key(child)} for child in awaited),
         *({"put": _awaited_key(child), "json": [message.queue, message.id], "ttl": seconds}
