@@ -23,7 +23,7 @@ from django.db import connections
 
 from raftnet.client import JobError, LeasedMessage, Outcome
 from raftnet.client.values.checks import milliseconds
-from raftnet.client.values.endings import ending_after, is_request
+from raftnet.client.values.endings import TASK_CALLERS, ending_after, is_request
 from raftnet.errors import MalformedError, RefusedError
 from raftnet.tasks import values
 from raftnet.tasks.app import App
@@ -47,7 +47,7 @@ _DEFAULTS = {"RETRIES": 0, "KEEP": "1d", "MODULES": ()}
 _LEVELS = (-50, -10, 0, 1, 10, 50, 100)     # Django's lowest priority in raftnet's levels 1 to 7
 _ERRORS_MAX, _TRACEBACK_MAX = 10, 10_000    # a record must fit into one key
 _UNTYPED = Signature(lambda *args, **kwargs: None, "the task")
-_CALLERS = ("raftnet.", "django.tasks.", "django.utils.json.", "django_tasks.", "asgiref.",
+_CALLERS = (*TASK_CALLERS, "django.tasks.", "django.utils.json.", "django_tasks.", "asgiref.",
             "concurrent.futures.")
 
 

@@ -16,7 +16,8 @@ from raftnet.errors import ErrorCode, MalformedError, RaftnetError, RefusedError
 
 FULL_DELAY_S = 2.0          # before a job is retried that failed because the nodes' memory is full
 _PATH_BYTES_MAX = 80        # two paths must leave room for the exception in a reason
-_TASK_CALLERS = ("raftnet.", "asyncio.threads.", "concurrent.futures.thread.", "contextlib.")
+# The modules whose frames lie between a worker and a task's function.
+TASK_CALLERS = ("raftnet.", "asyncio.threads.", "concurrent.futures.thread.", "contextlib.")
 
 Verb = Literal["ack", "nack", "release", "reject"]
 
@@ -144,7 +145,7 @@ def _reason_with_place(error: BaseException) -> str:
              for frame, line in traceback.walk_tb(error.__traceback__)]
     is_task = any(module.startswith("raftnet.tasks.") for module, _, _ in found[:1])
     frames = [(path, line) for module, path, line in found
-              if not (is_task and module.startswith(_TASK_CALLERS))]
+              if not (is_task and module.startswith(TASK_CALLERS))]
     if not frames:
         return reason_of(error)
     own = next(frame for frame in reversed(frames) if frame[0] == frames[0][0])

@@ -14,7 +14,13 @@ from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any
 
 from raftnet.client.client import Client
-from raftnet.client.values.endings import ACK, Ending, ending_after, is_request
+from raftnet.client.values.endings import (
+    ACK,
+    TASK_CALLERS,
+    Ending,
+    ending_after,
+    is_request,
+)
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.values.results import JobResult
 from raftnet.client.workers import deploying, forwarding, functions, isolation
@@ -41,7 +47,6 @@ if TYPE_CHECKING:
 
 _NAME_MAX = 100             # characters of a task's name in the log
 _SPARE_THREADS = 32         # asyncio's default executor has at most so many
-_RUNNERS = ("raftnet", "asyncio", "concurrent", "contextlib")       # packages that call a task
 
 
 def main() -> None:
@@ -129,7 +134,7 @@ def _is_async(function: Function, concurrency: int) -> bool:
 def _begin_at_task(error: BaseException) -> None:
     """Drop the frames before the user's first one from the traceback."""
     frames = error.__traceback__
-    while frames and str(frames.tb_frame.f_globals.get("__name__")).split(".")[0] in _RUNNERS:
+    while frames and f"{frames.tb_frame.f_globals.get('__name__')}.".startswith(TASK_CALLERS):
         frames = frames.tb_next
     BaseException.with_traceback(error, frames)
 
