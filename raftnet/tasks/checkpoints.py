@@ -18,6 +18,8 @@ from raftnet.client import (
     RaftnetError,
     RefusedError,
     Reject,
+    StateRefusedError,
+    Status,
 )
 from raftnet.config import WireConfig
 from raftnet.tasks.calls import Operation, dumps
@@ -130,7 +132,13 @@ class Checkpoints:
     def _execute(self, operations: list[Operation]) -> list[Any]:
         if self.failure is not None:        # the entries may not be what the cluster has
             raise Leaving
-        return self.message.client.execute(operations, when=[{"leased": self.message}])
+        try:
+            return self.message.client.execute(operations, when=[{"leased": self.message}])
+        except StateRefusedError as error:
+            if error.status != Status.CONFLICT:
+                raise
+        raise StateRefusedError(Status.STALE, "the job's lease has ended, so this run stops and "
+                                "stores nothing: raise --lease if workers often stall")
 
     @contextlib.contextmanager
     def guarded(self) -> Iterator[None]:

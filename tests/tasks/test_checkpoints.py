@@ -170,7 +170,7 @@ class StallTest(FaultCase):
             with self.subTest(action), self.app.testing() as cluster:
                 self.client = cluster.client
                 job = stalling.enqueue(action)
-                with self.assertRaises(StateRefusedError):
+                with self.assertRaisesRegex(StateRefusedError, "lease has ended"):
                     cluster.run()
                 self.assertEqual(cluster.queued(), [stalling.bind(action)])
                 self.assertEqual(self.client.kv[f"shop/steps/{job.id}"], '{"step first": [0]}')
