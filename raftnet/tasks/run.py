@@ -9,6 +9,7 @@ import contextlib
 import contextvars
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from types import CoroutineType
 from typing import Any
 
 from raftnet.client import LeasedMessage, Outcome, RaftnetError
@@ -84,6 +85,9 @@ class Run:
             with self._surroundings():
                 try:
                     value = self.task.function(*self._args, **self._kwargs)
+                    if type(value) is CoroutineType:    # a plain decorator hides an async function
+                        with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
+                            value = runner.run(value)
                 except BaseException as error:  # noqa: BLE001  # raised again unless it is Leaving
                     self._raise_unless_leaving(error)
                 self._raise_failure()

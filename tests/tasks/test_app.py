@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import functools
 import json
 import subprocess
 import sys
@@ -18,7 +19,7 @@ from raftnet.client import (
     RaftnetError,
     RefusedError,
 )
-from raftnet.tasks import App, Reject, current, gather, sleep, then
+from raftnet.tasks import App, Reject, asleep, current, gather, sleep, then
 from tests.sharding.stores import clusters_of
 from tools.processes import ROOT
 
@@ -233,6 +234,16 @@ class RunningTest(AppCase):
         self.assertEqual([body.get("traceparent") for body in bodies], [TRACE] * 5)
         self.note.enqueue()
         self.assertEqual(self.messages()[0].message, b'{"task": "note"}')
+
+    def test_an_async_function_runs_behind_any_plain_decorator(self):
+        async def hidden():
+            await asleep("pause", 5)
+            self.seen.append(current().task)
+
+        self.app.task(name="returns", keep=0)(functools.wraps(hidden)(lambda: hidden())).enqueue()
+        self.app.task(name="runs")(functools.wraps(hidden)(lambda: asyncio.run(hidden()))).enqueue()
+        self.cluster.run(5)
+        self.assertEqual((self.seen, self.cluster.queued()), (["returns", "runs"], []))
 
     def test_another_app_uses_the_cluster_of_the_running_job(self):
         other = App("mail").task(name="send")(print)
