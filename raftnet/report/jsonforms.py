@@ -6,8 +6,6 @@ second field has all bytes in base64. Times are in seconds or milliseconds, as t
 
 import base64
 import codecs
-import json
-import re
 from collections.abc import Iterable
 from typing import Any
 
@@ -27,6 +25,7 @@ from raftnet.client.values.receipts import (
     format_receipt,
 )
 from raftnet.config import WireConfig
+from raftnet.report.tasknames import task_object
 from raftnet.wire.kvcommands import KvItem
 from raftnet.wire.listings import Listed
 from raftnet.wire.queuecommands import Expired, Overflow, Setting
@@ -47,7 +46,6 @@ _NAMED: dict[int, type[Overflow] | type[Expired]] = {
     int(Setting.OVERFLOW): Overflow, int(Setting.EXPIRED): Expired}
 _DEAD = b".dead"            # (protocol.md, Leases)
 _ABSENT = KvItem(0, 0, b"")     # stands for a missing key
-_TASK = re.compile(rb'\s{0,99}\{\s{0,99}"task"\s{0,99}:\s{0,99}("(?:[^"\\]|\\.){1,2000}+")')
 _PIECE_BYTES = 64 * 1024        # decoded at once; other threads are blocked meanwhile
 
 
@@ -171,16 +169,6 @@ def inspected_object(message: Inspected, now_ms: int) -> Object:
             **history_object(message, now_ms), **_state_object(message, now_ms),
             **group_object(message.group), **task_object(message.message),
             **text_object("text", message.message)}
-
-
-def task_object(body: bytes) -> Object:
-    """Return the field `task` if a body, or its preview, starts with the name of a task."""
-    match = _TASK.match(body)
-    try:
-        name = json.loads(match[1].decode()) if match else ""
-    except ValueError:
-        return {}
-    return {"task": name.encode(errors="backslashreplace").decode()} if name else {}
 
 
 def history_object(message: Inspected, now_ms: int) -> Object:

@@ -5,7 +5,8 @@ from collections.abc import Callable
 from raftnet.cli.terminal.text import one_line
 from raftnet.client.values.receipts import format_receipt
 from raftnet.client.values.units import seconds_text
-from raftnet.report.jsonforms import printable, reason_name, task_object
+from raftnet.report.jsonforms import printable, reason_name
+from raftnet.report.tasknames import task_object
 from raftnet.wire.listings import Listed
 from raftnet.wire.queueresults import Event, Inspected
 from raftnet.wire.text.describevalues import describe_name, readable_duration

@@ -11,7 +11,8 @@ from typing import Any, NamedTuple
 from raftnet.client.aio.queue import AsyncQueue
 from raftnet.client.values.checks import U64_MAX, to_bytes
 from raftnet.config import MachineConfig
-from raftnet.report.jsonforms import Object, printable, task_object
+from raftnet.report.jsonforms import Object, printable
+from raftnet.report.tasknames import task_object
 from raftnet.web.page.queues import link_to
 from raftnet.web.page.reasons import keys_of, last_reason, reason_of, search_text
 from raftnet.wire.listings import Listed

@@ -23,7 +23,8 @@ from raftnet.client.calls.topics import as_text
 from raftnet.client.values.receipts import default_consumer
 from raftnet.client.values.statuses import is_too_old
 from raftnet.errors import RefusedError
-from raftnet.report.jsonforms import Object, printable, task_object
+from raftnet.report.jsonforms import Object, printable
+from raftnet.report.tasknames import task_object
 from raftnet.web.api import answers
 from raftnet.web.api.call import Call
 from raftnet.web.api.parameters import short

@@ -10,8 +10,6 @@ from raftnet.wire.text.describevalues import (
     describe_option,
 )
 
-_ALL = (ALL_STATES, sum(State) | listings.TELL_WAITING)
-
 
 def ids(command: bytes) -> str:
     """Return the arguments of a CANCEL_MESSAGES or PROMOTE."""
@@ -29,7 +27,8 @@ def list_messages(command: bytes) -> str:
     """Return the arguments of a LIST_MESSAGES."""
     query = listings.decode_list_messages(command)
     states = ",".join(state.name.lower() for state in State if state & query.states)
-    return (describe_name(query.queue) + ("" if query.states in _ALL else f" {states}")
+    is_all = query.states == ALL_STATES or all(state & query.states for state in State)
+    return (describe_name(query.queue) + ("" if is_all else f" {states}")
             + describe_option("id", query.id) + describe_option("find", query.find)
             + _position("after", query.after)
             + ("" if query.body_bytes_max == WHOLE_BODY else f" bytes {query.body_bytes_max}")

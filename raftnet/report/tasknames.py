@@ -1,0 +1,16 @@
+"""The name of the task in a message's body, for listings."""
+
+import json
+import re
+
+_TASK = re.compile(rb'\s{0,99}\{\s{0,99}"task"\s{0,99}:\s{0,99}("(?:[^"\\]|\\.){1,2000}+")')
+
+
+def task_object(body: bytes) -> dict[str, str]:
+    """Return the field `task` if a body, or its preview, starts with the name of a task."""
+    match = _TASK.match(body)
+    try:
+        name = json.loads(match[1].decode()) if match else ""
+    except ValueError:
+        return {}
+    return {"task": name.encode(errors="backslashreplace").decode()} if name else {}
