@@ -25,7 +25,6 @@ from raftnet.client.values.receipts import (
     format_receipt,
 )
 from raftnet.config import WireConfig
-from raftnet.report.tasknames import task_object
 from raftnet.wire.kvcommands import KvItem
 from raftnet.wire.listings import Listed
 from raftnet.wire.queuecommands import Expired, Overflow, Setting
@@ -163,6 +162,7 @@ def lease_object(lease: LeaseUnderWay, now_ms: int) -> Object:
 
 def inspected_object(message: Inspected, now_ms: int) -> Object:
     """Convert a message with its metadata and history."""
+    from raftnet.report.tasknames import task_object  # most commands do not need it
     return {"id": message.id, "priority": message.priority, "deliveries": message.deliveries,
             "expires_in_ms": max(message.expires_ms - now_ms, 0) if message.expires_ms else None,
             "sent_ms_ago": now_ms - message.sent_ms if message.sent_ms else None,
