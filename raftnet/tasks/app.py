@@ -182,13 +182,6 @@ class App(Application):
     def deploy(self) -> None:
         self._deployment.apply(self.client, self.queues)
 
-    def find(self, name: str) -> Definition:
-        """Return the task that a message names. After a LookupError the message is retried, because
-        a newer worker may have the task."""
-        if name not in self._definitions:
-            raise LookupError(f"this worker has no task {name!r:.100}")
-        return self._definitions[name]
-
     def describe(self, message: LeasedMessage) -> tuple[str, float | None]:
         body = read_body(message.data)
         self._described = message, body     # the job starts next, and need not parse it again
@@ -208,8 +201,10 @@ class App(Application):
         (described, body), self._described = self._described, (None, None)
         if (body := body if described is message else read_body(message.data)) is None:
             raise Reject(_NOT_A_TASK)
-        return Run(self.find(body["task"]), message, body, self.connection, self.around,
-                   self._definitions)
+        if (task := self._definitions.get(body["task"])) is None:
+            # The message is retried, because a newer worker may have the task.
+            raise LookupError(f"this worker has no task {body['task']!r:.100}")
+        return Run(task, message, body, self.connection, self.around, self._definitions)
 
 
 def _checked_name(function: Any, name: Any, retries: Any, options: dict[str, Any]) -> str:

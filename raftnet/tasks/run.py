@@ -24,7 +24,7 @@ from raftnet.tasks.signatures import Signature
 
 @dataclass(frozen=True, slots=True)
 class RunningJob:
-    """The result of `current()`. `attempt` starts at 1, and a wait does not raise it. `tick` is the
+    """The result of `current()`. `attempt` starts at 1, and does not count waits. `tick` is the
     planned Unix time if a schedule has enqueued the job."""
 
     task: str
@@ -36,7 +36,7 @@ class RunningJob:
 
 @dataclass(frozen=True)
 class Definition:
-    """What a worker knows about a task. `retries` and `time_limit_s` are None if it sets none."""
+    """A task's function and its options for workers. An option that is not set is None."""
 
     function: Callable[..., Any]
     signature: Signature
@@ -137,7 +137,8 @@ class Run:
 
     @contextlib.contextmanager
     def _stopping(self) -> Iterator[None]:
-        """End a block at Leaving. `call` does without this, which is slow for a short task."""
+        """Catch Leaving, and raise the error of a failed checkpoint. For speed, `call` has the same
+        code inline."""
         try:
             yield
         except BaseException as error:  # noqa: BLE001  # raised again unless it is Leaving
