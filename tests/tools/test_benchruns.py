@@ -28,6 +28,20 @@ setUpModule = forks.instead_of_starts
 
 on_linux = unittest.skipUnless(sys.platform == "linux", "the figures come from /proc")
 
+# Takes one step for each byte of input. Its fork shares 30 MiB with it, and adds 10 MiB.
+FORKING = """
+import os, time
+shared = b"x" * (30 << 20)
+os.read(0, 1), os.write(1, b"."), os.read(0, 1)
+if not os.fork():
+    added = b"x" * (10 << 20)
+    os.write(2, memoryview(added)[:2 << 20])
+    while time.process_time() < 0.1:
+        pass
+    os.write(1, b"."), os.read(0, 1), os._exit(0)
+os.wait(), os.write(1, b"."), os.read(0, 1)
+"""
+
 
 @on_linux
 class OptionsTest(unittest.TestCase):
@@ -137,6 +151,31 @@ class UsageTest(unittest.TestCase):
             self.assertLess(benchusage.memory_bytes(child.pid), 30 * MIB)
             self.assertGreater(benchusage.child_peak_bytes(os.getpid()), 30 * MIB)
             child.communicate(b"\n")
+
+    def test_a_fork_counts_while_it_runs_and_after_it_was_reaped(self):
+        with (tempfile.TemporaryFile() as file,
+              subprocess.Popen([sys.executable, "-Sc", FORKING], stdin=subprocess.PIPE, bufsize=0,
+                               stdout=subprocess.PIPE, stderr=file) as parent):
+            def step():
+                parent.stdin.write(b".")
+                parent.stdout.read(1)
+                return benchusage.cpu_s(parent.pid), benchusage.written_bytes([parent.pid])
+
+            before, running = step(), step()
+            self.assertEqual(benchusage.child_peak_bytes(parent.pid) // (10 * MIB), 1)
+            reaped = step()
+            self.assertEqual(benchusage.descendants(parent.pid), [])
+            own = benchusage.written_bytes([os.getpid()])
+            os.write(file.fileno(), bytes(MIB))
+            is_on_disk = benchusage.written_bytes([os.getpid()]) > own      # not so in a tmpfs
+        for cpu_s, written in (running, reaped):
+            self.assertGreater(cpu_s - before[0], 0.07)     # in clock ticks for a reaped child
+            self.assertEqual((written - before[1]) // MIB, 2 * is_on_disk)
+
+    def test_a_child_that_is_reaped_during_the_sum_counts_once(self):
+        with (mock.patch.object(benchusage, "descendants", side_effect=[[2], [], [], []]),
+              mock.patch.object(benchusage, "_cpu_s", side_effect=[10, 0, 15])):
+            self.assertEqual(benchusage.total_cpu_s([1]), 15)
 
 
 @on_linux

@@ -15,7 +15,7 @@ from datetime import datetime
 from typing import ClassVar, NamedTuple
 
 from raftnet.client.core.endpoint import Endpoint
-from tools.measure.benchload import cpu_s
+from tools.measure.benchusage import cpu_s
 from tools.processes import NodeProcess, wait_until
 
 Write = tuple[bytes, bytes | None]      # key and value; None: the key is deleted

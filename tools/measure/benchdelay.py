@@ -22,7 +22,8 @@ from raftnet.client.core.session import (
     FRAME_COMMANDS_MAX, IN_FLIGHT_BYTES_MAX, IN_FLIGHT_FRAMES_MAX, enqueue_encoder)
 from raftnet.errors import MalformedError
 from raftnet.wire import commands
-from tools.measure.benchload import cpu_s, measure
+from tools.measure.benchload import measure
+from tools.measure.benchusage import cpu_s
 from tools.network.emulatednetwork import MTU_MAX, Network
 from tools.network.linkprofile import LIMIT_MAX, LinkProfile
 from tools.processes import READY_S, LocalCluster

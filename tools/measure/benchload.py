@@ -7,13 +7,10 @@ and what is printed is in bench.py and benchdelay.py.
 """
 
 import argparse
-import contextlib
-import os
 import selectors
 import socket
 import time
 from collections import deque
-from pathlib import Path
 
 from raftnet.client.blocking.link import ask_node
 from raftnet.client.core.clocks import clock
@@ -23,6 +20,7 @@ from raftnet.errors import RaftnetError, RefusedError
 from raftnet.wire import commands, requests
 from raftnet.wire.frames import FrameReader, Kind, encode_frame
 from tools.measure import benchworks
+from tools.measure.benchusage import cpu_s, descendants
 from tools.measure.dialer import dial_node
 
 _LEADER_WAIT_S = 15.0
@@ -309,31 +307,11 @@ class Load:
         self.reset()
 
 
-def cpu_s(pid: int) -> float:
-    """CPU seconds that a process has used, its threads included."""
-    try:
-        used_ns = 0
-        for task in os.listdir(f"/proc/{pid}/task"):
-            with open(f"/proc/{pid}/task/{task}/schedstat", encoding="ascii") as file:
-                used_ns += int(file.read().split()[0])
-        return used_ns / 1e9
-    except FileNotFoundError:
-        pass            # an older kernel, or a thread that has just ended: in hundredths then
-    with open(f"/proc/{pid}/stat", encoding="ascii") as file:
-        fields = file.read().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
-
 def _wait_for_snapshots(pids: list[int]) -> None:
     """Wait until the nodes have no child processes. Filling the queue starts snapshots, which
     would otherwise take the CPU from a load that did not cause them."""
-    def has_children(pid: int) -> bool:
-        with contextlib.suppress(OSError):      # a thread has ended, or the system does not tell
-            return any(path.read_text() for path in Path(f"/proc/{pid}/task").glob("*/children"))
-        return False
-
     deadline = time.monotonic() + _SNAPSHOT_WAIT_S
-    while any(map(has_children, pids)) and time.monotonic() < deadline:
+    while any(map(descendants, pids)) and time.monotonic() < deadline:
         time.sleep(_RETRY_S)
 
 

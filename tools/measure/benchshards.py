@@ -18,7 +18,8 @@ from raftnet.client.admin import shards
 from raftnet.errors import RaftnetError
 from raftnet.localcluster.shards import form_store
 from raftnet.wire import commands
-from tools.measure.benchload import Load, cpu_s
+from tools.measure.benchload import Load
+from tools.measure.benchusage import cpu_s
 from tools.measure.benchworks import Work
 from tools.processes import LocalCluster
 

@@ -14,7 +14,7 @@ from math import inf
 from typing import NamedTuple, Self
 
 from raftnet.errors import RaftnetError
-from tools.measure.benchload import cpu_s
+from tools.measure.benchusage import cpu_s
 from tools.measure.dialer import dial
 
 _ANSWER_WAIT_S = 10.0

@@ -22,6 +22,7 @@ from typing import Any, NamedTuple
 from raftnet.cli import arguments as kinds
 from raftnet.errors import RaftnetError
 from tests.support import launch
+from tools.measure.benchusage import total_cpu_s
 from tools.processes import HOST, LocalCluster, free_ports, port_is_taken, wait_until
 
 CLIENTS = (1, 32)
@@ -118,22 +119,17 @@ def _run_clients(step: Callable[..., str], url: str, queue: str, threads: int,
 # --- measuring
 
 
-def _cpu_s(pids: list[int]) -> float:
-    """Return the CPU time of processes, including that of threads that have ended."""
-    return sum(time.clock_gettime(~pid << 3 | 2) for pid in pids)       # clock_getcpuclockid
-
-
 def _round(pools: list[Executor], server: Server, clients: int, count: int) -> Figures:
     bodies, pools = [f"{number:0100}" for number in range(count)], pools[:clients]
     queue = pools[0].submit(_create, server.url).result()
     rates, cpu_ms = [], []
     for step, calls in ((_send, count), (_take, 2 * count)):
-        began, cpu_s = time.perf_counter(), _cpu_s(server.pids)
+        began, cpu_s = time.perf_counter(), total_cpu_s(server.pids)
         parts = [pool.submit(_run_clients, step, server.url, queue, clients // len(pools),
                              bodies[at::len(pools)]) for at, pool in enumerate(pools)]
         found = [body for part in parts for body in part.result()]
         rates.append(count / (time.perf_counter() - began))
-        cpu_ms.append(1000 * (_cpu_s(server.pids) - cpu_s) / calls)
+        cpu_ms.append(1000 * (total_cpu_s(server.pids) - cpu_s) / calls)
         # moto sometimes delivers one message to two clients at once.
         if server.name == "raftnet" and sorted(found) != bodies:
             raise RaftnetError("raftnet has lost or repeated a message")
