@@ -6,8 +6,8 @@ stops them; `-s` measures running ones. The load comes from this one process (be
 Machines are noisy: compare figures of one run, quote medians. What an operation is stands in
 benchworks.py; its latency is that of the request frame it travelled in. With `--delay` there is a
 line for each delay (benchdelay.py), and with `--versus-plain` one for each load (benchsecured.py).
-`--work workers` and `--work backlog` are in benchworkers.py and benchbacklog.py, and `--shards` in
-benchshards.py.
+`--work workers`, `backlog` and `snapshots` are in benchworkers.py, benchbacklog.py and
+benchsnapshots.py, and `--shards` in benchshards.py.
 """
 
 import argparse
@@ -27,7 +27,8 @@ from raftnet.cli import arguments as kinds
 from raftnet.client.core.endpoint import SECRET_VARIABLE, URL_VARIABLE, Endpoint, endpoint_of
 from raftnet.errors import MalformedError, RaftnetError
 from raftnet.input.repeats import RepeatWarningParser
-from tools.measure import benchbacklog, benchshards, benchworkers
+from tools.measure import benchbacklog, benchshards, benchsnapshots, benchworkers
+from tools.measure.benchcheckouts import compare_rates
 from tools.measure.benchdelay import CLIENTS, MTU, OUTSTANDING, RUNS, measure_delays, parse_delays
 from tools.measure.benchjobs import NUMBER_BYTES
 from tools.measure.benchload import measure
@@ -39,7 +40,8 @@ _PAYLOAD = 100
 _FILL = 1_000_000
 _SHARDS_MAX = 16
 # The workloads that consist of whole runs on new clusters, and the kinds of each.
-_KINDS = {"workers": benchworkers.KINDS, "backlog": benchbacklog.KINDS}
+_KINDS = {"workers": benchworkers.KINDS, "backlog": benchbacklog.KINDS,
+          "snapshots": benchsnapshots.KINDS}
 
 _DESCRIPTION = """\
 Measure the throughput and latency of a cluster, and print the result as one
@@ -63,6 +65,9 @@ workloads:
               celery, dramatiq and huey, which need Redis
   backlog     fill one queue, restart a node and drain the queue; reports
               memory, disk space and times; the kinds are plain and ttl
+  snapshots   fixed amounts of work, with the snapshots that they cause; the
+              kinds are put, lease-ack, keys, plain, ttl, traffic, replay,
+              groups and fork (see raftnet/docs/speed.md)
 
 examples:
   python3 tools/bench.py --local 3
@@ -70,6 +75,7 @@ examples:
   python3 tools/bench.py -s 127.0.0.1:5001 --clients 1 --outstanding 1
   python3 tools/bench.py --local 3 --work workers --against ../older
   python3 tools/bench.py --local 3 --work backlog --fill 100000 --idle 0
+  python3 tools/bench.py --local 1 --work snapshots --kinds ttl --scale 0.1
 """
 
 
@@ -153,12 +159,15 @@ def _parser() -> argparse.ArgumentParser:
                         "without delay and then with each of these one-way delays, such as "
                         "1ms,20ms,100ms; prints one line per delay; requires --local and root")
     parser.add_argument("--runs", type=int, metavar="R", help="with --delay, --versus-plain, "
-                        "--shards, --work workers or --work backlog: report the median of this "
-                        f"many runs (default: {RUNS}; with --work backlog, 1)")
-    parser.add_argument("--kinds", metavar="KIND,...", help="with --work workers or backlog: the "
-                        "kinds to measure, one line each; see below (default: all of raftnet's)")
-    parser.add_argument("--against", metavar="DIRECTORY", help="with --work workers or backlog: "
-                        "also measure this other checkout of raftnet, in alternating runs")
+                        "--shards, --against or a workload with kinds: report the median of this "
+                        f"many runs (default: {RUNS}; with --work backlog or snapshots, 1)")
+    parser.add_argument("--kinds", metavar="KIND,...", help="with --work workers, backlog or "
+                        "snapshots: the kinds to measure, one line each; see below (default: all "
+                        "of raftnet's)")
+    parser.add_argument("--scale", type=float, default=1.0, metavar="FACTOR", help="with --work "
+                        "snapshots: multiply the amounts of work by this (default: %(default)s)")
+    parser.add_argument("--against", metavar="DIRECTORY", help="with --local: also measure this "
+                        "other checkout of raftnet, in alternating runs")
     parser.add_argument("--idle", type=kinds.wait, metavar="TIME", help="with --work backlog: "
                         "measure this checkout's nodes again this long after the drain; 0 skips "
                         f"that step (default: {benchbacklog.IDLE_S:g})")
@@ -188,31 +197,45 @@ def _set_defaults(arguments: argparse.Namespace) -> None:
         "workers": {"fill": None, "clients": benchworkers.PROCESSES,
                     "kinds": ",".join(benchworkers.OWN)},
         "backlog": {"payload": benchbacklog.PAYLOAD, "runs": 1, "idle": benchbacklog.IDLE_S,
-                    "kinds": ",".join(benchbacklog.KINDS)}}.get(arguments.work, {})
+                    "kinds": ",".join(benchbacklog.KINDS)},
+        "snapshots": {"runs": 1, "kinds": ",".join(benchsnapshots.KINDS)}}.get(arguments.work, {})
     for name, default in defaults.items():
         if getattr(arguments, name) is None:
             setattr(arguments, name, default)
 
 
 def _check_kinds(parser: argparse.ArgumentParser, arguments: argparse.Namespace) -> None:
-    """Check the options of --work workers and --work backlog, and split --kinds."""
+    """Check the options of a workload with kinds, and split --kinds."""
     work = arguments.work
     if not arguments.local or sys.platform != "linux":
         parser.error(f"--work {work} needs --local N, and runs on Linux only")
     for name in ("outstanding", "batch", "seconds", "warmup", "delay", "secret", "versus_plain",
-                 "clients" if work == "backlog" else "idle"):
+                 *{"workers": ["idle"], "backlog": ["clients"],
+                   "snapshots": ["idle", "clients"]}[work]):
         if getattr(arguments, name) != parser.get_default(name):
             parser.error(f"--{name.replace('_', '-')} cannot be used with --work {work}")
     arguments.kinds = arguments.kinds.split(",")
     for kind in arguments.kinds:
         if kind not in _KINDS[work]:
             parser.error(f"--kinds: unknown kind {kind!r}; choose from {', '.join(_KINDS[work])}")
+    if work == "snapshots":
+        if (arguments.fill, arguments.payload) != (_FILL, _PAYLOAD):
+            parser.error("--fill and --payload cannot be used with --work snapshots; use --scale")
+        return
     least = (benchbacklog.MESSAGES_MIN if work == "backlog"
              else benchworkers.JOBS_PER_PROCESS_MIN * arguments.clients)
     if (arguments.fill or least) < least or arguments.payload < NUMBER_BYTES:
         parser.error(f"--work {work} needs a --fill of at least {least} messages, and a --payload "
                      f"of at least {NUMBER_BYTES} bytes")
-    if arguments.against is not None and not os.path.isfile(f"{arguments.against}/node.py"):
+
+
+def _check_against(parser: argparse.ArgumentParser, arguments: argparse.Namespace) -> None:
+    """Check the options that go with --against."""
+    if not arguments.local or (arguments.delay or arguments.secret or arguments.versus_plain
+                               or arguments.shards):
+        parser.error("--against needs --local N, and cannot be used with --delay, --secret, "
+                     "--versus-plain or --shards")
+    if not os.path.isfile(f"{arguments.against}/node.py"):
         parser.error(f"--against: {arguments.against!r} has no node.py; name the top directory of "
                      "a checkout")
 
@@ -252,11 +275,17 @@ def _check(parser: argparse.ArgumentParser, arguments: argparse.Namespace) -> No
                      "--clients, --outstanding, --token and --delay")
     if arguments.shards is not None:
         _check_shards(parser, arguments)
+    if arguments.against is not None:
+        _check_against(parser, arguments)
+    if arguments.scale != 1 and (arguments.work != "snapshots" or not 0 < arguments.scale <= 10):
+        parser.error(f"--scale {arguments.scale:g} needs --work snapshots, and must be above 0 and "
+                     "at most 10")
     if arguments.work in _KINDS:
         _check_kinds(parser, arguments)
         return
-    if (arguments.kinds, arguments.against, arguments.idle) != (None, None, None):
-        parser.error("--kinds, --against and --idle need --work workers or --work backlog")
+    if (arguments.kinds, arguments.idle) != (None, None):
+        parser.error("--kinds and --idle need --work workers or --work backlog; --kinds also goes "
+                     "with --work snapshots")
     if not arguments.delay:
         arguments.clients = arguments.clients or CLIENTS
         arguments.outstanding = arguments.outstanding or OUTSTANDING
@@ -280,6 +309,10 @@ def _results(arguments: argparse.Namespace) -> Iterator[dict]:
         yield from benchworkers.measure_workers(arguments)
     elif arguments.work == "backlog":
         yield from benchbacklog.measure_backlog(arguments)
+    elif arguments.work == "snapshots":
+        yield from benchsnapshots.measure_snapshots(arguments)
+    elif arguments.against:
+        yield from compare_rates(arguments)
     elif arguments.delay:
         yield from measure_delays(arguments)
     elif arguments.versus_plain:

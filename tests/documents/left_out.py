@@ -22,6 +22,7 @@ BLOCKS = {
     "pip install boto3": "as `pip install`: `.ci/measure sqs` does the same",
     "pip install 'celery": "as `pip install`: `.ci/measure workers` does the same",
     "python3 tools/bench.py --local 3 --work backlog": "takes minutes: `.ci/measure backlog`",
+    "python3 tools/bench.py --local 3 --work snapshots": "takes minutes: `.ci/measure snapshots`",
     "python3 tools/httpbench.py": "takes minutes: tests/tools/test_httpbench.py has a short run",
     "FROM python:3.11-slim": "needs docker",
     "docker build": "needs docker",

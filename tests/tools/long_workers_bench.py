@@ -19,11 +19,17 @@ AHEAD = (("work", "celery"), ("work", "dramatiq"), ("work-prefetch", "huey"),
 TASK_SHARE = 0.85       # of the rate of a bare function
 
 
-def bench_against_release(case: unittest.TestCase, *words: str) -> dict[str, dict]:
-    """Run bench.py on three nodes, against the release. Return its lines by their kind."""
+def bench_against_release(case: unittest.TestCase, *words: str, commit: str = COMMIT,
+                          nodes: int = 3) -> dict[str, dict]:
+    """Run bench.py against a release. Return its lines by their kind."""
     with tempfile.TemporaryDirectory() as folder:
-        unpack(next(release for release in RELEASES if release.commit == COMMIT), folder)
-        status, output, errors = run_bench("--local", "3", "--against", folder, *words)
+        unpack(next(release for release in RELEASES if release.commit == commit), folder)
+        return bench_lines(case, "--local", str(nodes), "--against", folder, *words)
+
+
+def bench_lines(case: unittest.TestCase, *words: str) -> dict[str, dict]:
+    """Run bench.py. Return its lines by their kind."""
+    status, output, errors = run_bench(*words)
     print(output)
     case.assertEqual((status, errors), (0, ""))
     return {line["kind"]: line for line in map(json.loads, output.splitlines())}

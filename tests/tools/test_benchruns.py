@@ -1,4 +1,4 @@
-"""The worker and backlog loads of tools/bench.py: their options, their checks, and small runs."""
+"""The worker, backlog and snapshot loads of tools/bench.py: options, checks, and small runs."""
 
 import argparse
 import contextlib
@@ -22,7 +22,7 @@ from tools.measure import benchusage, benchworkers
 from tools.measure.benchbacklog import Bodies
 from tools.measure.benchcheckouts import alternate, cluster_of
 from tools.measure.benchusage import MIB
-from tools.processes import NODE_PROGRAM
+from tools.processes import NODE_PROGRAM, ROOT
 
 setUpModule = forks.instead_of_starts
 
@@ -74,6 +74,13 @@ class OptionsTest(unittest.TestCase):
                 ("--local 1 --work workers --kinds work,ttl", "unknown kind 'ttl'; choose from"),
                 ("--local 1 --work workers --fill 199", "at least 200 messages"),
                 ("--local 1 --work backlog --payload 9", "at least 10 bytes"),
+                ("--local 1 --work snapshots --fill 5", "use --scale"),
+                ("--local 1 --work snapshots --clients 5", "--clients cannot be used"),
+                ("--local 1 --work snapshots --scale 0", "--scale 0 needs"),
+                ("--local 1 --work snapshots --scale nan", "must be above 0"),
+                ("--local 1 --scale 2", "--scale 2 needs --work snapshots"),
+                ("--local 1 --shards 2 --against .", "--against needs --local N, and cannot"),
+                (f"--local 1 --work snapshots --against {os.devnull}", "has no node.py"),
                 (f"--local 1 --work backlog --against {os.devnull}", "has no node.py")):
             errors = io.StringIO()
             with (self.subTest(words), contextlib.redirect_stderr(errors)):
@@ -208,12 +215,32 @@ class RunsTest(unittest.TestCase):
             self.assertGreater(line[name], 0, name)
         self.assertLessEqual({"inspect_ms", "page_ms", "cancel_ms", "drain_s"}, set(line))
 
+    def test_snapshots(self):
+        lines = {line["kind"]: line for line in self.lines("--work snapshots --scale 0.001")}
+        for kind, names in {
+                "put": "node_cpu_us_per_op", "lease-ack": "node_cpu_us_per_op", "keys": "store_s",
+                "plain": "bodies_mib full_files_mib restart_cpu_s join_cpu_s", "ttl": "join_cpu_s",
+                "traffic": "alone_cpu_s beside_cpu_s", "replay": "restart_cpu_s",
+                "groups": "full_memory_mib drained_per_s", "fork": "longest_pause_ms"}.items():
+            for name in names.split():
+                self.assertGreater(lines[kind][name], 0, (kind, name))
+
+    def test_a_plain_workload_against_a_checkout(self):
+        with mock.patch("tools.measure.benchcheckouts.cluster_of", wraps=cluster_of) as started:
+            other = Path(self.enterContext(tempfile.TemporaryDirectory()))
+            (other / "node.py").symlink_to(NODE_PROGRAM)
+            (line,) = self.lines(f"--work put --seconds 0.2 --warmup 0 --against {other}")
+        self.assertEqual([call.args[0] for call in started.call_args_list], [ROOT, str(other)])
+        self.assertEqual((line["errors"], line["against"]["errors"]), (0, 0))
+
     def test_the_nodes_and_the_workers_are_those_of_the_checkout(self):
         checkout = Path(self.enterContext(tempfile.TemporaryDirectory()))
         (checkout / "node.py").symlink_to(NODE_PROGRAM)
         (checkout / "raftnet.py").write_text("raise SystemExit('the other library')")
         with cluster_of(str(checkout), 1) as cluster:
-            self.assertEqual(cluster.nodes[0].command[1], str(checkout / "node.py"))
+            cluster.add("127.0.0.1:1", [])
+            self.assertEqual([node.command[1] for node in cluster.nodes],
+                             [str(checkout / "node.py")] * 2)
         with forks.none(), mock.patch("tools.measure.benchcheckouts.ROOT", str(checkout)):
             found = run_bench("--local", "1", "--work", "workers", "--clients", "1", "--fill", "50")
         self.assertEqual(found, (1, "", "bench.py: work: a worker exited: the other library\n"))

@@ -7,7 +7,6 @@ of the node that uses the most. This checkout's client drives the nodes of every
 
 import argparse
 import contextlib
-import os
 import random
 import statistics
 import threading
@@ -17,25 +16,21 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from raftnet.client import Client, Message
 from raftnet.errors import RaftnetError
 from tools.measure.benchcheckouts import Figures, alternate, checkout_of, cluster_of
-from tools.measure.benchjobs import NUMBER_BYTES, QUEUE
+from tools.measure.benchjobs import NUMBER_BYTES
+from tools.measure.benchnodes import POLL_S, WAIT_S, Nodes
 from tools.measure.benchusage import (
     MIB,
     child_peak_bytes,
-    descendants,
     file_bytes,
     memory_bytes,
     total_cpu_s,
 )
-from tools.processes import LocalCluster, NodeProcess, wait_until
+from tools.processes import LocalCluster
 
 KINDS = {"plain": 0, "ttl": 86_400}     # the messages' time to live in seconds; 0 is none
 PAYLOAD = 1024
 IDLE_S = 60.0
 MESSAGES_MIN = 100
-WAIT_S = 300.0
-_POLL_S = 0.02
-_QUIET_S = 2.0              # without a snapshot or a compaction, before the next step
-_SNAPSHOT_BYTES = 32 * MIB  # a smaller backlog causes no snapshot to wait for
 _PAGE = 100                 # messages in a listing
 _SAMPLES = 5                # of each command on a single message
 _LISTING_VERSION = 4        # the first state version with listings and `cancel`
@@ -95,7 +90,7 @@ class Peaks:
         """Take samples in a thread while the block runs. The block must start no process, because
         nodes are started by a fork that runs Python code."""
         def watch() -> None:
-            while not ended.wait(_POLL_S):
+            while not ended.wait(POLL_S):
                 self.sample()
 
         ended, thread = threading.Event(), threading.Thread(target=watch)
@@ -112,11 +107,9 @@ class _Run:
     """One run on a started cluster."""
 
     def __init__(self, cluster: LocalCluster, client: Client, bodies: Bodies) -> None:
-        self._cluster, self._client, self._bodies = cluster, client, bodies
-        self._queue = client.queue(QUEUE)
+        self._nodes = Nodes(cluster, client, bodies.count * len(bodies.body(0)))
+        self._client, self._bodies, self._queue = client, bodies, self._nodes.queue
         self._peaks = Peaks(cluster)
-        is_large = bodies.count * len(bodies.body(0)) >= _SNAPSHOT_BYTES
-        self._quiet_s = _QUIET_S if is_large else 0.0
         self._cancelled: set[int] = set()       # the numbers of those messages
 
     def measure(self, ttl_s: float, idle_s: float) -> Figures:
@@ -126,19 +119,19 @@ class _Run:
             began = time.monotonic()
             ids = self._fill(ttl_s)
             figures["fill_s"] = round(time.monotonic() - began, 2)
-            self._wait_for_snapshots()
-            figures |= self._usage("full")
-        figures["restart_s"] = self._restart(self._bodies.count)
+            self._nodes.wait_for_snapshots()
+            figures |= self._nodes.usage("full")
+        figures |= self._nodes.restart(self._bodies.count)
         with self._peaks.watching():
-            self._client.snapshot(self._follower().address)
-            self._wait_for_snapshots()
+            self._client.snapshot(self._nodes.follower().address)
+            self._nodes.wait_for_snapshots()
             if self._client.leader_status().state_version >= _LISTING_VERSION:
                 figures |= self._look_at(ids)
             figures |= self._drain()
             time.sleep(idle_s)
         if idle_s:
-            figures |= self._usage("drained")
-            figures["drained_restart_s"] = self._restart(0)
+            figures |= self._nodes.usage("drained")
+            figures |= self._nodes.restart(0, "drained_restart")
         return figures | {"peak_memory_mib": round(self._peaks.memory / MIB),
                           "peak_snapshot_memory_mib": round(self._peaks.snapshot_memory / MIB),
                           "peak_files_mib": round(self._peaks.files / MIB)}
@@ -151,53 +144,6 @@ class _Run:
         ids = self._queue.enqueue_stream(self._bodies, ttl_s=ttl_s)
         return {number: id for number, id in enumerate(ids)
                 if number in chosen and isinstance(id, int)}
-
-    def _pids(self) -> list[int]:
-        return [node.pid for node in self._cluster.nodes if node.pid]
-
-    def _wait_for_snapshots(self) -> None:
-        """Wait until the nodes and the disk are idle. After a snapshot, a node compacts its log,
-        and may then start the next snapshot."""
-        self._cluster.wait_settled(WAIT_S)
-        busy_at = time.monotonic()
-
-        def is_idle() -> bool:
-            nonlocal busy_at
-            if any(map(descendants, self._pids())) or any(
-                    os.path.exists(os.path.join(self._cluster.data_of(node.address), "log.new"))
-                    for node in self._cluster.nodes):
-                busy_at = time.monotonic()
-            return time.monotonic() >= busy_at + self._quiet_s
-
-        wait_until(is_idle, WAIT_S, "the snapshots end")
-        if self._quiet_s:
-            os.sync()
-
-    def _usage(self, state: str) -> Figures:
-        files = max(file_bytes(node.pid or 0, self._cluster.data_of(node.address))
-                    for node in self._cluster.nodes)
-        return {f"{state}_memory_mib": round(max(map(memory_bytes, self._pids())) / MIB),
-                f"{state}_files_mib": round(files / MIB)}
-
-    def _follower(self) -> NodeProcess:
-        """Return a follower, or the only node."""
-        leader = self._cluster.leader(WAIT_S)
-        return next((node for node in self._cluster.nodes if node is not leader), leader)
-
-    def _restart(self, messages: int) -> float:
-        """Kill a follower. Return the seconds from its start until it has applied the whole log."""
-        node, committed = self._follower(), self._client.leader_status().commit_index
-        node.kill()
-        began = time.monotonic()
-        node.start()
-        while not (status := node.status()) or status.applied_index < committed:
-            if not node.running or time.monotonic() > began + WAIT_S:
-                raise RaftnetError(f"{node.address} did not restart: {node.last_line()}")
-            time.sleep(_POLL_S)
-        seconds = time.monotonic() - began
-        if (found := self._queue.size(local=node.address).messages) != messages:
-            raise RaftnetError(f"{node.address} restarted with {found} of {messages} messages")
-        return round(seconds, 2)
 
     def _look_at(self, ids: dict[int, int]) -> Figures:
         """Return the median response times of commands on the messages with these ids."""
@@ -217,10 +163,10 @@ class _Run:
                 for at, command in enumerate((inspect, page, cancel))}
 
     def _drain(self) -> Figures:
-        began, cpu_s = time.monotonic(), total_cpu_s(self._pids())
+        began, cpu_s = time.monotonic(), total_cpu_s(self._nodes.pids())
         self._bodies.check(self._queue.dequeue_pieces(), self._cancelled)
         return {"drain_s": round(time.monotonic() - began, 2),
-                "drain_cpu_s": round(total_cpu_s(self._pids()) - cpu_s, 2)}
+                "drain_cpu_s": round(total_cpu_s(self._nodes.pids()) - cpu_s, 2)}
 
 
 def _median_ms(command: Callable[[int], bool], numbers: list[int]) -> float:

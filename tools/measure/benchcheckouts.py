@@ -6,9 +6,11 @@ import statistics
 import sys
 from collections.abc import Callable, Collection, Iterator
 
+from tools.measure import benchload
 from tools.processes import ROOT, LocalCluster, NodeProcess
 
 Figures = dict[str, float]
+_RATE_FIGURES = ("ops_per_s", "p50_ms", "p99_ms", "node_cpu_us_per_op", "errors", "empty")
 
 
 class _Node(NodeProcess):
@@ -23,11 +25,21 @@ class _Node(NodeProcess):
         return [sys.executable, self._program, *self.arguments]
 
 
+class _Cluster(LocalCluster):
+    """A cluster whose nodes, including those added later, run the program of a given checkout."""
+
+    def __init__(self, checkout: str, nodes: int) -> None:
+        self._checkout = checkout
+        super().__init__(nodes)
+
+    def add(self, address: str, arguments: list[str]) -> NodeProcess:
+        node = self.nodes[-1] = _Node(super().add(address, arguments), self._checkout)
+        return node
+
+
 def cluster_of(checkout: str, nodes: int) -> LocalCluster:
     """Return a new cluster of that checkout's nodes. It is not started yet."""
-    cluster = LocalCluster(nodes)
-    cluster.nodes = [_Node(node, checkout) for node in cluster.nodes]
-    return cluster
+    return _Cluster(checkout, nodes)
 
 
 def alternate(measure: Callable[[str, bool], Figures], arguments: argparse.Namespace,
@@ -50,6 +62,17 @@ def alternate(measure: Callable[[str, bool], Figures], arguments: argparse.Names
         yield {"work": arguments.work, "kind": kind, "payload": arguments.payload,
                "nodes": 1 if kind in peers else arguments.local,
                **summarize(found[False], found[True])}
+
+
+def compare_rates(arguments: argparse.Namespace) -> Iterator[dict]:
+    """Yield the medians of a workload of benchworks.py on both checkouts."""
+    def run(_: str, other: bool) -> Figures:
+        with cluster_of(checkout_of(arguments, other), arguments.local) as cluster:
+            found = benchload.measure(cluster.start().endpoint,
+                                      [node.pid for node in cluster.nodes if node.pid], arguments)
+        return {name: found[name] for name in _RATE_FIGURES}
+
+    return alternate(run, argparse.Namespace(**vars(arguments) | {"kinds": [arguments.work]}))
 
 
 def checkout_of(arguments: argparse.Namespace, other: bool) -> str:
