@@ -103,6 +103,22 @@ class ExpiringSet(SortedSet):
             return other
         return self._runs[-1].places[-1], self._runs[-1].message(-1)
 
+    def others(self) -> Iterator[Any]:
+        """Yield the pairs that are not compact."""
+        return super().after((0,))
+
+    def batches(self, rows_max: int) -> Iterator[tuple[list["array[int]"], list[Body]]]:
+        """Yield the compact messages: their places, expiry and enqueue times, and their bodies."""
+        step = rows_max // RUN_MESSAGES_MAX
+        for start in range(0, len(self._runs), step):
+            places, expires, sent, bodies = array("Q"), array("Q"), array("Q"), []
+            for run in self._runs[start:start + step]:
+                places += run.places
+                expires += run.expires
+                sent += run.sent
+                bodies += run.bodies
+            yield [places, expires, sent], bodies
+
     def find(self, message_id: int) -> Message | None:
         """Return the compact message with this id, or None."""
         found = self._locate(message_id)

@@ -4,16 +4,18 @@ Rules: as in sections.py. Queues are in order of their names. Each has its lease
 delivery, the delayed ones by due time, the ready ones by priority and place, and those that wait
 for their turn by group and place. Ready messages are compared with the plain ones of their
 priority, which were loaded before, in one pass along both. An item ends with the enqueue time
-(since version 3 of the replicated state) and the tags (since version 4).
+(since version 3 of the replicated state) and the tags (since version 4). If the snapshot refers to
+pages, each queue begins with its compact messages (expiring.py), in packed items.
 """
 
 import struct
 from bisect import bisect_left
 from collections.abc import Iterator
-from itertools import islice
+from itertools import chain, islice
 
 from raftnet.errors import MalformedError
 from raftnet.machine.containers.sortedset import SortedSet
+from raftnet.machine.contents.expiring import ExpiringSet
 from raftnet.machine.contents.groups import Groups, was_delivered
 from raftnet.machine.contents.history import History, pack, shared
 from raftnet.machine.contents.leases import Lease
@@ -23,7 +25,9 @@ from raftnet.machine.machinestate import MachineState
 from raftnet.machine.paging.page import Body
 from raftnet.machine.snapshot.bodies import REFERENCE, BodyReader, BodyWriter
 from raftnet.machine.snapshot.queuesections import JOBS_SINCE, check_may_hold_back
-from raftnet.machine.snapshot.sectionitems import name_item, take, take_name, take_text
+from raftnet.machine.snapshot.sectionitems import (PIECE_BYTES, ROWS_MAX, ascending, name_item,
+                                                   packed_item, take, take_name, take_packed,
+                                                   take_text)
 from raftnet.wire.fields import take_flag
 from raftnet.wire.listings import WAITING_SINCE
 from raftnet.wire.operations import Operation
@@ -41,7 +45,7 @@ _U32 = struct.Struct(">I")
 _SENT = _KEEP = struct.Struct(">Q")
 SENT_SINCE = 3          # the version of the replicated state
 _RELEASE_SINCE, _REJECT_SINCE = Operation.RELEASE.row.since, Operation.REJECT.row.since
-_LEASED, _DELAYED, _READY, _BEHIND = 1, 2, 3, 4     # where a message is, in this order
+_COMPACT, _LEASED, _DELAYED, _READY, _BEHIND = range(5)     # where a message is, in this order
 _REASONS = frozenset(map(int, Reason))
 _TEXTS_MAX = 1_000      # different tags that are remembered while loading
 _RUN_PLACES = 4_096     # of plain messages that are passed at a time
@@ -66,16 +70,30 @@ def message_items(machine: MachineState, bodies: BodyWriter) -> Iterator[bytes]:
     for name in sorted(by_name):
         queue = by_name[name]
         head = name_item(name)
+        ready = []
+        for priority, level in ((0, queue), *sorted((queue.levels or {}).items())):
+            if bodies.refers and type(level.special) is ExpiringSet:
+                yield from _compact_items(head + bytes((_COMPACT, priority)), level.special, bodies)
+                ready.append(level.special.others())
+            elif level.special is not None:
+                ready.append(level.special)
         for lease in queue.leases(executor.leases):
             yield item(head, _LEASED, lease.message, lease.deadline_ms, lease.delivery,
                        lease.taken_ms, lease.consumer)
         for due_ms, _, message in queue.delayed or ():
             yield item(head, _DELAYED, message, due_ms, type(message) is Waiting)
-        for _, level in ((0, queue), *sorted((queue.levels or {}).items())):
-            for _, message in level.special or ():
-                yield item(head, _READY, message)
+        for _, message in chain.from_iterable(ready):
+            yield item(head, _READY, message)
         for _, _, message in queue.groups.behind if queue.groups else ():
             yield item(head, _BEHIND, message)
+
+
+def _compact_items(head: bytes, messages: ExpiringSet, bodies: BodyWriter) -> Iterator[bytes]:
+    for numbers, batch in messages.batches(ROWS_MAX):
+        values, end = iter(batch), 0
+        while (rows := bodies.encode_rows(values, PIECE_BYTES))[0]:
+            start, end = end, end + len(rows[0])
+            yield packed_item(head, [column[start:end] for column in numbers], *rows)
 
 
 class MessageLoader:
@@ -107,6 +125,7 @@ class MessageLoader:
         self._last_kept = 0             # the highest of `_places`; no id of theirs is higher
         # Place, body, expiry and enqueue time of this piece's compact messages, to add together.
         self._expiring: list[tuple[int, Body, int, int]] = []
+        self._compact: dict[int, ExpiringSet] = {}      # of the queue's packed items, by priority
         # Places of the plain messages of the priority that ready ones are loaded into: some that
         # may lie around the last one's, and the later ones.
         self._run: list[int] = []
@@ -119,6 +138,8 @@ class MessageLoader:
         if self._expiring:
             self._put_expiring()
         name, offset = take_name(piece, offset)
+        if piece[offset:offset + 1] == b"\0":
+            return self._compact_item(name, piece, offset + 1)
         (where, place, message_id, priority, deliveries, expires_ms, until_ms, delivery,
          taken_ms) = take(_MESSAGE, piece, offset)
         consumer, offset = take_text(piece, offset + _MESSAGE.size)
@@ -133,7 +154,7 @@ class MessageLoader:
                 self._history, self._events = history, pack(history)
             events, origin = self._events, shared(origin)
         body, offset = self._bodies.take(piece, offset + _U32.size, take(_U32, piece, offset)[0],
-                                         b"" if where == _BEHIND else name)
+                                         b"" if where == _BEHIND else name, place)
         if self._tells_sent:
             (sent_ms,) = take(_SENT, piece, offset)
             offset += _SENT.size
@@ -170,6 +191,8 @@ class MessageLoader:
                                  "invalid fields")
         if self._executor.pager.has_pages and self._queue.indexed(message_id) is not None:
             raise MalformedError("invalid snapshot: two messages have the same id")
+        if place != message_id and any(each.find(place) for each in self._compact.values()):
+            raise MalformedError("invalid snapshot: two messages have the same position")
         if where == _LEASED:
             self._lend(message, until_ms, delivery, taken_ms, consumer)
         elif where == _DELAYED:
@@ -187,11 +210,34 @@ class MessageLoader:
         self._order = order
         return offset
 
+    def _compact_item(self, name: bytes, piece: bytes, offset: int) -> int:
+        """Load a packed item of messages that have only a time to live."""
+        (places, expires, sent), bodies, end = take_packed(piece, offset + 1, 3, self._bodies, name)
+        priority = piece[offset]
+        if name != self._name:
+            self._begin(name)
+        if not ((_COMPACT, priority, places[0]) > self._order and ascending(places.tolist())
+                and 0 < places[0] <= places[-1] < self._executor.next_message_id
+                and priority < self._config.priorities and all(expires)
+                and max(sent) <= self._machine.time_ms):
+            raise MalformedError("invalid snapshot: messages are out of order, or a message has "
+                                 "invalid fields")
+        if priority not in self._compact:
+            self._begin_plain(priority)
+        for place in places:
+            if not self._run:
+                break
+            self._pass_plain(place)
+        self._queue.put_expiring((places, bodies, expires, sent), priority)
+        self._compact[priority] = self._level(priority).special
+        self._order = _COMPACT, priority, places[-1]
+        return end
+
     def _expiring_item(self, piece: bytes, offset: int) -> int:
         """Load a valid message that has only a time to live in the compact form (expiring.py), if
         the last item was ready in the same priority. Returns the offset after it, or else 0."""
         start = offset + len(self._ready_head) + _EXPIRING.size
-        if start > len(piece) or not piece.startswith(self._ready_head, offset):
+        if self._compact or start > len(piece) or not piece.startswith(self._ready_head, offset):
             return 0
         place, message_id, priority, deliveries, expires_ms, zeros, length = _EXPIRING.unpack_from(
             piece, start - _EXPIRING.size)
@@ -312,13 +358,16 @@ class MessageLoader:
                                  "with attributes")
         self._keep(place)
         if self._order[:2] != (_READY, priority):
-            level = self._level(priority)
-            self._run, self._later = [0], iter(level.ids if level is not None else ())
+            self._begin_plain(priority)
         self._pass_plain(place)
         if place < self._highest.get(priority, 0) and not maybe_delivered:
             raise MalformedError("invalid snapshot: an undelivered message comes before a "
                                  "delivered message")
         queue.put(place, message, priority)
+
+    def _begin_plain(self, priority: int) -> None:
+        level = self._level(priority)
+        self._run, self._later = [0], iter(level.ids if level is not None else ())
 
     def _pass_plain(self, place: int) -> None:
         """None of the plain ones of its priority has that place, which is behind the last one's."""
@@ -344,7 +393,7 @@ class MessageLoader:
         self._queue = self._executor.queues.make(name)
         self._order = (0, 0, 0)
         self._places = SortedSet()
-        self._highest, self._last_kept = {}, 0
+        self._highest, self._compact, self._last_kept = {}, {}, 0
 
     def _check_leased(self) -> None:
         """What is leased was taken before all that is plain."""

@@ -5,15 +5,17 @@ original; and canonical, so that equal machines give equal pieces, whether they 
 by loading, unless they page different ones of several equal bodies (bodies.py). The loader trusts
 nobody. The first piece is the head: versions, index, digest, time and counters; then come the
 sections in ascending order, and last the end, which counts their items. A piece holds items of one
-section.
+section. A state that refers to pages is not canonical, and is followed by its pages (pagetable.py).
 """
 
 import struct
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any
 
 from raftnet.errors import MalformedError
 from raftnet.machine.machinestate import MachineState
 from raftnet.machine.snapshot.bodies import BodyReader, BodyWriter
+from raftnet.machine.snapshot.pagetable import PAGES_SINCE, PageTable
 from raftnet.machine.snapshot.sectionitems import PIECE_BYTES, PIECE_HEAD_BYTES
 from raftnet.machine.snapshot.sections import Loader, SectionNumber, sections_of
 from raftnet.wire.operations import STATE_VERSION
@@ -29,16 +31,20 @@ _U16 = struct.Struct(">H")
 assert _PIECE.size == PIECE_HEAD_BYTES
 
 
-def encode_state(machine: MachineState, is_parcel: bool = False) -> Iterator[bytes]:
+def encode_state(machine: MachineState, is_parcel: bool = False,
+                 extents: list[Any] | None = None) -> Iterator[bytes]:
     """All of the state, piece by piece; the machine must not change meanwhile. A parcel has the
-    same bytes on every node, whatever each has paged."""
+    same bytes on every node, whatever each has paged. With `extents`, the state refers to written
+    pages if its version allows that, and their extents are appended in order."""
     assert not machine.executor.ended, "an entry is applied in whole"
     yield _PIECE.pack(_HEAD_SECTION, 1) + _head(machine)
     totals = {}
-    bodies = BodyWriter(machine.state_version, reads_pages=is_parcel)
+    if is_parcel or machine.state_version < PAGES_SINCE or not machine.executor.pager.has_pages:
+        extents = None
+    bodies = BodyWriter(machine.state_version, is_parcel, extents)
     for section in sections_of(machine):
         totals[section.number] = 0
-        for items in _packed(section.encode(machine, bodies)):
+        for items in _packed(section.encode(machine, bodies), bodies):
             totals[section.number] += len(items)
             yield b"".join((_PIECE.pack(section.number, len(items)), *items))
     yield _end(totals)
@@ -47,8 +53,10 @@ def encode_state(machine: MachineState, is_parcel: bool = False) -> Iterator[byt
 class PieceLoader:
     """Fills a new machine from the pieces of encode_state; of no use once it has raised."""
 
-    def __init__(self, machine: MachineState):
+    def __init__(self, machine: MachineState, may_refer: bool = False):
         self._machine = machine
+        self._may_refer = may_refer
+        self._pages = PageTable(machine.executor.pager)
         self._number = 0            # section of the last piece; 0: none yet
         self._loaders: dict[int, Loader] = {}
         self._totals: dict[int, int] = {}       # items so far, by section
@@ -58,6 +66,10 @@ class PieceLoader:
 
         Raises MalformedError, also for a layout or a state of a version that is not known here.
         """
+        if self._number == _END_SECTION and self._pages.missing:
+            self._pages.feed(piece)
+            self._count_input(piece)
+            return
         if len(piece) < _PIECE.size:
             raise MalformedError("invalid snapshot: a piece has no header")
         number, count = _PIECE.unpack_from(piece)
@@ -72,14 +84,21 @@ class PieceLoader:
             if piece != _end(self._totals):
                 raise MalformedError("invalid snapshot: the totals at the end do not match the "
                                      "pieces")
+            self._pages.link()
         else:
             self._load(number, count, piece)
         self._number = number
 
-    def finish(self) -> MachineState:
-        """The machine; raises MalformedError where pieces are missing."""
+    def adopt(self, extents: Sequence[Any]) -> None:
+        """Take the extents of all pages, after the last piece of the state and instead of their
+        bytes. Raises MalformedError."""
         if self._number != _END_SECTION:
             raise MalformedError("invalid snapshot: the end section is missing")
+        self._pages.adopt(extents)
+
+    def finish(self) -> MachineState:
+        """The machine; raises MalformedError where pieces are missing."""
+        self.adopt(())
         return self._machine
 
     def _begin(self, number: int, count: int, piece: bytes) -> None:
@@ -101,7 +120,9 @@ class PieceLoader:
             raise MalformedError(
                 f"the snapshot has state version {machine.state_version}, but this "
                 f"raftnet only supports up to version {STATE_VERSION}: upgrade raftnet")
-        bodies = BodyReader(machine.state_version, machine.executor.pager)
+        refers = self._may_refer and machine.state_version >= PAGES_SINCE
+        bodies = BodyReader(machine.state_version, machine.executor.pager,
+                            self._pages if refers else None)
         for section in sections_of(machine):
             self._loaders[section.number] = section.make_loader(machine, bodies)
             self._totals[section.number] = 0
@@ -112,10 +133,7 @@ class PieceLoader:
                                  f"{self._number}")
         if not 1 <= count <= PIECE_ITEMS_MAX:
             raise MalformedError(f"invalid snapshot: a piece has an invalid item count ({count})")
-        executor = self._machine.executor
-        executor.pager.unchecked_bytes_left -= len(piece)
-        if executor.pager.unchecked_bytes_left < 0:
-            executor.pager.check(executor.queues.by_name.values())
+        self._count_input(piece)
         item, offset = self._loaders[number].item, _PIECE.size
         for place in range(count):
             offset = item(piece, offset, place == 0)
@@ -123,6 +141,12 @@ class PieceLoader:
             raise MalformedError(f"invalid snapshot: {len(piece) - offset} unexpected bytes after "
                                  "the items of a piece")
         self._totals[number] += count
+
+    def _count_input(self, piece: bytes) -> None:
+        executor = self._machine.executor
+        executor.pager.unchecked_bytes_left -= len(piece)
+        if executor.pager.unchecked_bytes_left < 0:
+            executor.pager.check(executor.queues.by_name.values())
 
 
 # --- pieces
@@ -140,15 +164,16 @@ def _end(totals: dict[int, int]) -> bytes:
         _TOTAL.pack(number, items) for number, items in totals.items())
 
 
-def _packed(items: Iterable[bytes]) -> Iterator[list[bytes]]:
+def _packed(items: Iterable[bytes], bodies: BodyWriter) -> Iterator[list[bytes]]:
     """The items of each piece."""
     piece: list[bytes] = []
     size = _PIECE.size
     for item in items:
-        if piece and (size + len(item) > PIECE_BYTES or len(piece) == PIECE_ITEMS_MAX):
+        weight, bodies.weight = len(item) + bodies.weight, 0
+        if piece and (size + weight > PIECE_BYTES or len(piece) == PIECE_ITEMS_MAX):
             yield piece
             piece, size = [], _PIECE.size
         piece.append(item)
-        size += len(item)
+        size += weight
     if piece:
         yield piece

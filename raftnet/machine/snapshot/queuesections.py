@@ -150,7 +150,7 @@ class LevelLoader:
             raise MalformedError("invalid snapshot: messages are out of order")
         level.ids.extend(ids)
         level.messages.extend(messages)
-        self._queue.size_bytes += sum(map(len, messages))
+        self._queue.size_bytes += self._bodies.taken_bytes
         return offset
 
     def _begin(self, name: bytes, priority: int) -> None:

@@ -4,9 +4,10 @@ from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import MalformedError
 from raftnet.machine.machine import Machine
 from raftnet.machine.paging.pager import Pager
+from raftnet.machine.snapshot.pagetable import PAGES_SINCE
 from raftnet.machine.snapshot.pieces import PieceLoader, encode_state
 
-__all__ = ["StateLoader", "encode_state"]
+__all__ = ["PAGES_SINCE", "StateLoader", "encode_state"]
 
 
 class StateLoader(PieceLoader):
@@ -15,7 +16,7 @@ class StateLoader(PieceLoader):
     def __init__(self, machine_config: MachineConfig, wire_config: WireConfig,
                  pager: Pager | None = None) -> None:
         self._loaded = Machine(machine_config, wire_config, pager)
-        super().__init__(self._loaded)
+        super().__init__(self._loaded, may_refer=True)
 
     def finish(self) -> Machine:
         """Return the machine. Raises MalformedError if pieces are missing, or a total is too high.

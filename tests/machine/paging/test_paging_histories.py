@@ -4,6 +4,7 @@ import random
 import unittest
 from collections import Counter
 from dataclasses import replace
+from itertools import cycle
 from unittest import mock
 
 from raftnet.config import PagingConfig, WireConfig
@@ -12,7 +13,7 @@ from raftnet.machine.describe import describe_state
 from raftnet.machine.machine import Machine
 from raftnet.machine.paging.pager import Pager
 from raftnet.machine.snapshot.bodies import SHARED_BYTES_MIN
-from raftnet.machine.snapshot.state import encode_state
+from raftnet.machine.snapshot.state import PAGES_SINCE, encode_state
 from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.wire import commands, queuecommands, requests
 from raftnet.wire.commands import Status
@@ -20,6 +21,7 @@ from raftnet.wire.operations import STATE_VERSION, Operation
 from tests.machine import test_random_work
 from tests.machine.histories import QUEUES, HistoryCase
 from tests.machine.jobhistories import JobHistoryCase
+from tests.machine.snapshot.test_page_references import copy_with_pages
 from tests.machine.snapshot.test_state import copy_of
 from tests.machine.test_version_3 import begin_version
 from tests.thorough import only_thorough, runs
@@ -68,6 +70,7 @@ class TwinsTest(HistoryCase):
     def begin_twins(self, seed):
         work = self.begin(seed, (4_000, 4_000, 400)[seed % 3])
         self.pages = TinyPages(seed)
+        self.ways = cycle(("adopted", "fed", "contained"))
         executor = self.machine.executor
         self.twins = [Machine(self.machine._config, WireConfig(
             result_bytes_max=executor.result_bytes_max,
@@ -136,8 +139,17 @@ class TwinsTest(HistoryCase):
                 self.machine = unpaged
 
     def load_twin(self):
-        source = self.pages.chance.choice((self.machine, *self.twins))
-        self.twins[1:] = [*self.twins[1:][-1:], copy_of(source, self.pages.new_pager())]
+        self.twins[1:] = [*self.twins[1:][-1:], self.paged_copy()]
+
+    def paged_copy(self):
+        """Return a paged copy, from a snapshot that contains its bodies or refers to pages."""
+        way = next(self.ways)
+        source = self.pages.chance.choice([self.machine] * (way == "contained") + self.twins)
+        if way == "contained":
+            return copy_of(source, self.pages.new_pager())
+        copy, count = copy_with_pages(source, self.pages.new_pager(), adopts=way == "adopted")
+        self.pages.counts[way] += count
+        return copy
 
     def run_histories(self, *versions):
         counts, steps = Counter(), 90 // len(versions)
@@ -159,6 +171,7 @@ class TwinsTest(HistoryCase):
                 counts += self.pages.counts
         self.assertGreater(counts[READ], 50 * self.seeds)
         self.assertGreater(counts[FAILED_WRITES], 0)
+        self.assertEqual({counts["fed"] > 0, counts["adopted"] > 0}, {versions[-1] >= PAGES_SINCE})
 
     def test_the_current_state_version(self):
         self.run_histories(STATE_VERSION)

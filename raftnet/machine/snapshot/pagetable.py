@@ -1,0 +1,111 @@
+"""The pages that a snapshot refers to (files.md, References to pages).
+
+Pages are numbered from 1, in the order of their first use. A reference is 256 times that number,
+plus the body's number in the page. The pages' bytes come after the state, so nothing may read a
+body while the state is loaded.
+"""
+
+import struct
+from array import array
+from collections.abc import Sequence
+from itertools import pairwise
+from operator import itemgetter
+from typing import Any
+from weakref import ref
+
+from raftnet.errors import MalformedError
+from raftnet.machine.paging.page import Page, PagedBody
+from raftnet.machine.paging.pager import Pager
+
+PAGES_SINCE = 5             # the version of the replicated state
+
+
+def describe(page: Page) -> bytes:
+    """Return what follows the first reference to a page."""
+    count = len(page.ends) - 1
+    return struct.pack(f">B{count}I", count - 1, *page.ends[1:])
+
+
+class PageTable:
+    """The pages of a snapshot that is being loaded."""
+
+    def __init__(self, pager: Pager) -> None:
+        self._pager = pager
+        # Each page, its bodies that are in use, and the queue and place of its first use.
+        self._rows: list[tuple[Page, list[PagedBody | None], tuple[bytes, int]]] = []
+        self._arrived = 0
+
+    @property
+    def missing(self) -> int:
+        """The number of pages whose bytes have not arrived."""
+        return len(self._rows) - self._arrived
+
+    def take(self, piece: bytes, offset: int, references: Sequence[int], queue: bytes,
+             places: Sequence[int]) -> tuple[list[PagedBody], int, int]:
+        """Return the bodies, their total size, and the offset after the new pages' descriptions.
+        Equal references give the same object, so the copies of a topic share it."""
+        found: list[PagedBody] = []
+        rows, new, size, first, end = self._rows, object.__new__, 0, 0, 0
+        for reference in references:
+            if not first <= reference < end:
+                if reference >> 8 == len(rows) + 1:
+                    offset = self._add(piece, offset, (queue, places[len(found)]))
+                if not 1 <= reference >> 8 <= len(rows):
+                    raise MalformedError("invalid snapshot: a message refers to an unknown page")
+                page, bodies, _ = rows[(reference >> 8) - 1]
+                ends, first = page.ends, reference & ~255
+                if reference >= (end := first + len(bodies)):
+                    raise MalformedError("invalid snapshot: a message refers to an unknown body")
+            number = reference - first
+            if (body := bodies[number]) is None:
+                body = bodies[number] = new(PagedBody)      # twice as fast as the constructor
+                body.page, body.number = page, number
+            size += ends[number + 1] - ends[number]
+            found.append(body)
+        return found, size, offset
+
+    def _add(self, piece: bytes, offset: int, first_use: tuple[bytes, int]) -> int:
+        count = int.from_bytes(piece[offset:offset + 1]) + 1
+        if (end := offset + 1 + 4 * count) > len(piece):
+            raise MalformedError("invalid snapshot: the description of a page is truncated")
+        ends = [0, *struct.unpack_from(f">{count}I", piece, offset + 1)]
+        if not ends[1] or ends != sorted(ends):
+            raise MalformedError("invalid snapshot: the bodies of a page are out of order")
+        page = Page(_not_stored if self._pager.store is None else self._pager.store.load)
+        page.data, page.ends = None, array("I", ends)
+        self._rows.append((page, [None] * count, first_use))
+        return end
+
+    def link(self) -> None:
+        """Chain the pages for reading ahead. Groups and delays are not listed in order of place."""
+        for (page, _, _), (following, _, _) in pairwise(sorted(self._rows, key=itemgetter(2))):
+            page.following = ref(following)
+
+    def feed(self, piece: bytes) -> None:
+        """Take the next page's bytes, which are followed by a zero byte."""
+        page = self._arrive(len(piece) - 1)
+        if piece[-1]:
+            raise MalformedError("invalid snapshot: a page does not end with a zero byte")
+        page.data = piece[:-1]
+        if self._pager.store is not None:
+            self._pager.store.add(page)
+
+    def adopt(self, extents: Sequence[Any]) -> None:
+        """Take the places of all pages in the store's files."""
+        if len(extents) != self.missing:
+            raise MalformedError(f"invalid snapshot: it refers to {self.missing} pages, but "
+                                 f"lists {len(extents)}")
+        for extent in extents:
+            self._arrive(extent.size).extent = extent
+
+    def _arrive(self, size: int) -> Page:
+        page = self._rows[self._arrived][0]
+        self._arrived += 1
+        if size != page.ends[-1]:
+            raise MalformedError(f"invalid snapshot: page {self._arrived} has {size} bytes "
+                                 f"instead of {page.ends[-1]}")
+        return page
+
+
+def _not_stored(_: Page) -> bytes:
+    raise MalformedError("the snapshot's pages were not loaded")
