@@ -21,6 +21,7 @@ from raftnet.wire.operations import STATE_VERSION, Operation
 from tests.machine import test_random_work
 from tests.machine.histories import QUEUES, HistoryCase
 from tests.machine.jobhistories import JobHistoryCase
+from tests.machine.paging.test_paging import Scratch, new_pager
 from tests.machine.snapshot.test_page_references import copy_with_pages
 from tests.machine.snapshot.test_state import copy_of
 from tests.machine.test_version_3 import begin_version
@@ -129,7 +130,10 @@ class TwinsTest(HistoryCase):
         """Compare after loading without paging, because paging affects which bodies are shared."""
         pieces = list(encode_state(self.machine))
         text = list(describe_state(self.machine, 50))
-        for twin in self.twins:
+        pager = new_pager(Scratch(), share_bytes=0, body_bytes_min=2, page_bytes=40)
+        paged = copy_of(self.machine, pager)
+        copies = [self.referring_copy(paged, way) for way in ("fed", "adopted")]
+        for twin in self.twins + copies:
             self.assertEqual(list(encode_state(copy_of(twin))), pieces)
             self.assertEqual(list(describe_state(twin, 50)), text)
             unpaged, self.machine = self.machine, twin
@@ -147,6 +151,9 @@ class TwinsTest(HistoryCase):
         source = self.pages.chance.choice([self.machine] * (way == "contained") + self.twins)
         if way == "contained":
             return copy_of(source, self.pages.new_pager())
+        return self.referring_copy(source, way)
+
+    def referring_copy(self, source, way):
         copy, count = copy_with_pages(source, self.pages.new_pager(), adopts=way == "adopted")
         self.pages.counts[way] += count
         return copy
