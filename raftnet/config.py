@@ -163,8 +163,14 @@ class SnapshotConfig:
 
     log_bytes_min: int = 64 * MIB           # a smaller log is left alone
     log_per_snapshot: int = 2               # else: larger than so many times the last snapshot
+    commands_max: int = 500_000             # or after so many commands, to keep a replay short
     tail_bytes: int = 16 * MIB              # of the log kept below a snapshot, for slow followers
     held_log_bytes_max: int = 1024 * MIB    # while a follower installs, the log is cut above this
+    absent_ms: int = 600_000                # beside a backlog, the log waits so long for a member
+    check_ms: int = 3_600_000               # between two replays of the snapshot and the log
+    verify_step_bytes: int = 1 * MIB        # of the snapshot's pages are verified
+    verify_step_ms: int = 1_000             # this often,
+    verify_pause_ms: int = 21_600_000       # with this pause after the last page
     slice_bytes: int = 256 * KIB            # of an installed one, built into a machine in a turn
     slice_messages: int = 10_000            # of a replaced machine, given back in a turn
     retry_ms: int = 60_000                  # after one that failed
@@ -201,7 +207,7 @@ class MemoryConfig:
 
 @dataclass(slots=True)
 class PagingConfig:
-    """How message bodies are moved to scratch files (machine/paging/)."""
+    """How message bodies are moved to page files (machine/paging/)."""
 
     share_bytes: int = 8 * MIB              # a quarter of the memory budget for bodies
     unpaged_bytes: int = 4 * MIB            # of all queues, before paging starts; at most a share

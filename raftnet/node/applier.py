@@ -74,6 +74,9 @@ class Applier:
         state, clock = self._state, self._clock
         if state.machine.is_lent and (self._under_way is None or not self._end_task()):
             return
+        if self._snapshots.needs_machine:       # before it is lent again
+            state.due_ms = 0
+            return
         log = state.raft.log
         until = clock() + self._slice_s
         if self._old_to and not self._begin_counting(until):

@@ -10,6 +10,7 @@ from datetime import UTC, tzinfo
 from typing import NamedTuple, Protocol
 
 from raftnet.errors import ErrorCode
+from raftnet.node.snapshots.capture import Capture
 from raftnet.node.snapshots.rebuild import SnapshotOrder
 from raftnet.raft.types import Job, Message
 from raftnet.wire.durations import Durations
@@ -53,8 +54,10 @@ class Disk(Protocol):
         durable already; 0: Replica.durable will tell. LOST: another thread runs the loop now, and
         does what is left of the turn."""
 
-    def make_snapshot(self, order: SnapshotOrder) -> None:
-        """Have another process make it: Snapshots.made or Snapshots.failed tells the outcome."""
+    def make_snapshot(self, order: SnapshotOrder, capture: Capture | None) -> None:
+        """Have another process make it: a copy of this one, forked before the call returns, or
+        without `capture` a new one that replays the files. Snapshots.made or Snapshots.failed tells
+        the outcome."""
 
     def hurry(self) -> None:
         """The snapshot that is being made is late."""

@@ -4,7 +4,7 @@ The server and the simulator drive this class in the same way: frames and greeti
 `elapse`, what the disk has done as `durable`; then `turn`, which does what follows from all that,
 through the ports `links`, `disk` and `background` (ports.py). Only seven seams are ever replaced:
 these three, time (elapse), the wall clock with its zones (calendar), chance (randint), and the
-scratch files for paging (scratch).
+page files (pages).
 
 What the parts share is in state.py. Each part is called here, in the order of a turn.
 """
@@ -13,7 +13,6 @@ from collections.abc import Callable
 
 from raftnet.config import Config
 from raftnet.errors import ErrorCode
-from raftnet.machine.paging.pagestore import Scratch
 from raftnet.machine.sharding.table import RESTORED_TEXT, may_resume
 from raftnet.node import messagecheck
 from raftnet.node.applier import Applier
@@ -37,6 +36,7 @@ from raftnet.node.serving.watches import Watches
 from raftnet.node.snapshots.snapshots import Snapshots
 from raftnet.node.state import NodeState, Start
 from raftnet.raft.types import Append, Job, Snapshot
+from raftnet.storage.pagefiles import PageFiles
 from raftnet.storage.store import Store
 from raftnet.storage.worker import LOST
 from raftnet.wire import requests
@@ -58,16 +58,16 @@ class Replica:
     seconds of any origin, for how long a turn applies; where it stands still, nothing is left for
     the next one. `measure` tells what memory is in use (memory.py), `ask_server` what the server
     has. Without a `background` nothing is done there, without a `calendar` no schedule is ever
-    due, and without `scratch` no message is paged."""
+    due, and without `pages` no message is paged."""
 
     def __init__(self, config: Config, store: Store, start: Start,
                  randint: Callable[[int, int], int], actions: ActionLog, links: Links, disk: Disk,
                  clock: Callable[[], float] = lambda: 0.0, measure: Measure | None = None,
                  background: Background | None = None, ask_server: AskServer | None = None,
-                 calendar: Calendar | None = None, scratch: Scratch | None = None):
+                 calendar: Calendar | None = None, pages: PageFiles | None = None):
         self.state = state = NodeState(config, store, start, randint, actions, links, disk,
                                        background or Foreground(), calendar or StoppedCalendar(),
-                                       scratch)
+                                       pages)
         self.gateway = Gateway(config.gateway, config.wire, state.machine, state.answers)
         self.watches = Watches(config.gateway, state.machine, self.gateway, links.backlog)
         self.access = ConnectionRights(state, self.gateway, self.watches)

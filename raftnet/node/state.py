@@ -12,7 +12,6 @@ from raftnet.config import Config
 from raftnet.errors import ErrorCode
 from raftnet.machine.machine import Machine
 from raftnet.machine.paging.pager import Pager
-from raftnet.machine.paging.pagestore import Scratch
 from raftnet.node.logs.actionlog import ActionLog
 from raftnet.node.membership.bootstrap import Founders
 from raftnet.node.membership.joining import Asking
@@ -25,6 +24,7 @@ from raftnet.node.snapshots.rebuild import load_machine
 from raftnet.raft.core import Raft
 from raftnet.raft.membership import Membership, QuorumRule
 from raftnet.raft.types import Role
+from raftnet.storage.pagefiles import PageFiles
 from raftnet.storage.store import Store
 from raftnet.wire.operations import STATE_VERSION
 from raftnet.wire.requests import NO_CLUSTER
@@ -58,13 +58,13 @@ class NodeState:
 
     def __init__(self, config: Config, store: Store, start: Start,
                  randint: Callable[[int, int], int], actions: ActionLog, links: Links, disk: Disk,
-                 background: Background, calendar: Calendar, scratch: Scratch | None = None):
+                 background: Background, calendar: Calendar, pages: PageFiles | None = None):
         self.config = config
         self.links = links
         self.disk = disk
         self.background = background
         self.calendar = calendar
-        self.scratch = scratch
+        self.pages = pages
         self.store = store
         self.start = start
         self.randint = randint
@@ -94,9 +94,7 @@ class NodeState:
 
         self.raft: Raft | None = None   # while RUNNING
         self.time: ReplicatedTime | None = None     # likewise
-        self.machine = (
-            Machine(config.machine, config.wire, self.new_pager()) if store.snapshot is None
-            else load_machine(store.snapshot, config, self.new_pager()))
+        self.machine = self._load_machine()
         self.founded = False            # a membership that says so is committed
         self.removed = False            # a member said that this node was removed
         self.led_until_ms = 0           # this node's clock, when it ceased to lead
@@ -114,9 +112,19 @@ class NodeState:
         self.answers: list[Answer] = []                 # for clients
         self.refusals: Counter[int] = Counter()         # of these, by ErrorCode
 
+    def _load_machine(self) -> Machine:
+        snapshot, pages, extents = self.store.snapshot, self.pages, None
+        if pages is not None:
+            if snapshot is not None and snapshot.pages:
+                extents = pages.adopt(snapshot.meta.index, snapshot.pages)
+            pages.sweep([] if snapshot is None else snapshot.pages)
+        if snapshot is None:
+            return Machine(self.config.machine, self.config.wire, self.new_pager())
+        return load_machine(snapshot, self.config, self.new_pager(), extents)
+
     def new_pager(self) -> Pager:
         """Return the pager for a new machine of this node."""
-        return Pager(self.config.paging, self.scratch)
+        return Pager(self.config.paging, self.pages)
 
     # --- who this node is
 

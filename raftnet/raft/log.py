@@ -96,6 +96,10 @@ class RaftLog:
         """Where the newest membership stands."""
         return self._memberships[-1][0]
 
+    def membership_at(self, index: int) -> tuple[int, Membership]:
+        """Return the newest membership up to `index`, with its own index first."""
+        return next(each for each in reversed(self._memberships) if each[0] <= index)
+
     @property
     def memory_from(self) -> int:
         """The first index whose entry is in memory, if there is one."""

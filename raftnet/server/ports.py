@@ -1,6 +1,5 @@
 """The two ports of a Replica (node/ports.py), on sockets, files and processes."""
 
-from raftnet.node.snapshots.rebuild import SnapshotOrder
 from raftnet.server.network.connection import Connection
 from raftnet.server.network.peers import Peers
 from raftnet.server.network.serverinterface import ServerInterface
@@ -28,19 +27,9 @@ class ServerLinks:
 
 
 class ServerDisk:
-    """What is written begins at once; a snapshot, behind the turn."""
+    """The disk's thread, and the process that makes snapshots."""
 
     def __init__(self, worker: DiskWorker, snapshots: SnapshotProcess) -> None:
         self.write = worker.write
         self.hurry = snapshots.hurry
-        self._snapshots = snapshots
-        self._order: SnapshotOrder | None = None
-
-    def make_snapshot(self, order: SnapshotOrder) -> None:
-        self._order = order
-
-    def begin_snapshot(self) -> None:
-        """Make the one that was ordered, if any was."""
-        if self._order is not None:
-            order, self._order = self._order, None
-            self._snapshots.start(order)
+        self.make_snapshot = snapshots.start

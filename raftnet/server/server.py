@@ -35,7 +35,7 @@ from raftnet.server.system.diskid import disk_id
 from raftnet.server.system.memory import process_memory
 from raftnet.server.system.systemcalendar import SystemCalendar
 from raftnet.storage.filecheck import FileCheck
-from raftnet.storage.scratch import ScratchFiles
+from raftnet.storage.pagefiles import PageFiles
 from raftnet.storage.store import Store
 from raftnet.storage.worker import DiskWorker, Progress
 
@@ -70,22 +70,23 @@ class Server:
         listeners = listen(bind or start.address, config.net.listen_backlog)
         self._peers = Peers(self, self._loop, config.net, self._dirty, self._dialled_frames,
                             security)
-        self._presence = FileCheck(store)
+        self._pages = PageFiles(store.disk)
+        self._presence = FileCheck(store, self._pages)
         self._worker = DiskWorker(store, self._loop.wake, self._presence)
         self._snapshots = SnapshotProcess(
             self._loop, config, store.disk.directory,
-            lambda text: self.replica.snapshots.progress(text), self._snapshot_ended)
+            lambda text: self.replica.snapshots.progress(text), self._snapshot_ended, self._pages)
         self._mover = MoverProcess(self._loop, actions, lambda: reachable_here(self.listening()[0]),
                                    security.credentials if security else [])
-        self._disk = ServerDisk(self._worker, self._snapshots)
         self._background = BackgroundThread(self._loop.wake)
         memory = process_memory()
         self.replica = Replica(config, store, start, random.SystemRandom().randint, actions,
-                               ServerLinks(self, self._peers), self._disk, time.monotonic,
+                               ServerLinks(self, self._peers),
+                               ServerDisk(self._worker, self._snapshots), time.monotonic,
                                memory.in_use if memory is not None else None, self._background,
                                lambda: self._listener.numbers(self._worker.free_bytes,
                                                               self._worker.syncs),
-                               SystemCalendar(), ScratchFiles(store.disk.directory))
+                               SystemCalendar(), self._pages)
         self.replica.state.disk_id = disk_id(store.disk.directory)
         self._loop.before_callbacks = self._elapse
         actions.state = self.replica.state.in_words
@@ -196,7 +197,7 @@ class Server:
         self._listener.close()
         self._peers.close()
         self._loop.close()
-        if done:
+        if done and self._pages.stop(_STOP_WAIT_S):
             self._store.close()
         self._check_disk()
         self.actions.say("stop", "stopped; all data is synced to disk" if done
@@ -252,7 +253,6 @@ class Server:
 
     def _tick(self, now_ms: int) -> int:
         """Deadlines that are no replica's; when the next one is."""
-        self._disk.begin_snapshot()
         self._mover.follow(self.replica.state)
         if self.replica.state.raft is not None:
             self._set_patience(self.replica.state.raft.election_timeout_ms)
@@ -309,7 +309,7 @@ class Server:
         if word == "made":
             snapshots.made(order)
         else:
-            snapshots.failed(order, text)
+            snapshots.failed(order, text, has_died=word == "died")
 
     # --- what its connections and ports ask
 

@@ -10,13 +10,17 @@ import contextlib
 import os
 import subprocess
 import threading
+import time
 from collections.abc import Callable
+from functools import partial
 
 from raftnet.config import Config
+from raftnet.node.snapshots.capture import Capture
 from raftnet.node.snapshots.rebuild import SnapshotOrder
 from raftnet.server.childprocess import module_command
 from raftnet.server.network.loop import READ, Loop
-from raftnet.server.snapshotchild import encode_order
+from raftnet.server.snapshotchild import encode_order, run_forked
+from raftnet.storage.pagefiles import PageFiles
 
 _NICENESS = 5               # more than the node's own: its work goes first, but where one core does
                             # all, the child has a quarter of it; at 19 it would starve
@@ -28,17 +32,18 @@ _CLOSE_WAIT_S = 1.0
 
 
 class SnapshotProcess:
-    """`on_end(order, word, text)`: word is "made", "failed" (text: why), or "damaged" (text: what):
-    then the files are not those of this node's state, and it must not go on."""
+    """`on_end(order, word, text)`: word is "made", "failed" or "died" (text: why), or "damaged"
+    (text: what): then the files are not those of this node's state, and it must not go on."""
 
     def __init__(self, loop: Loop, config: Config, directory: str,
                  on_progress: Callable[[str], None],
-                 on_end: Callable[[SnapshotOrder, str, str], None]):
+                 on_end: Callable[[SnapshotOrder, str, str], None], pages: PageFiles | None = None):
         self._loop = loop
         self._config = config
         self._directory = directory
         self._on_progress = on_progress
         self._on_end = on_end
+        self._pages = pages
         self._order: SnapshotOrder | None = None
         self._child: subprocess.Popen | None = None
         self._hurried = False
@@ -46,23 +51,31 @@ class SnapshotProcess:
         self._errors = b""              # the end of what it wrote on stderr
         self._outcome: tuple[str, str] | None = None    # its last word
 
-    def start(self, order: SnapshotOrder) -> None:
-        """Make that snapshot."""
+    def start(self, order: SnapshotOrder, capture: Capture | None = None) -> None:
+        """Make that snapshot in a fork, or without `capture` from the files."""
         assert self._child is None, "one at a time"
         command, environment = module_command("raftnet.server.snapshotchild")
+        began_s = time.monotonic()
         self._order, self._said, self._errors, self._outcome = order, b"", b"", None
         self._hurried = False
+        # A fork stays in preexec_fn and never runs the command. Popen connects its pipes, and
+        # returns once it has closed the node's descriptors.
+        fork = {} if capture is None else {
+            "preexec_fn": partial(run_forked, self._directory, capture, self._pages),
+            "restore_signals": False}
         try:
             self._child = subprocess.Popen(
                 command, env=environment, bufsize=0, stdin=subprocess.PIPE, stdout=subprocess.PIPE,
-                stderr=subprocess.PIPE)
+                stderr=subprocess.PIPE, **fork)
             self._add_niceness(_NICENESS)
-            # One line, far below what a pipe holds: this does not block.
-            self._child.stdin.write(encode_order(self._directory, self._config, order))
+            if capture is None:     # one line, far below what a pipe holds: this does not block
+                self._child.stdin.write(encode_order(self._directory, self._config, order))
+            else:
+                self._on_progress(f"the fork took {1000 * (time.monotonic() - began_s):.1f} ms")
         except OSError as error:
             if self._child is not None:
                 self._leave(self._child)
-            self._on_end(order, "failed", f"cannot start the snapshot process: {error.strerror}")
+            self._on_end(order, "died", f"cannot start the snapshot process: {error.strerror}")
             return
         for pipe, callback in ((self._child.stdout, self._hear),
                                (self._child.stderr, self._hear_errors)):
@@ -102,7 +115,7 @@ class SnapshotProcess:
             else:
                 self._outcome = word, text
         if not data:
-            order, outcome = self._order, self._outcome or ("failed", self._why_it_ended())
+            order, outcome = self._order, self._outcome or ("died", self._why_it_ended())
             self._leave(self._child)
             self._on_end(order, *outcome)
 

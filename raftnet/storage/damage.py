@@ -23,6 +23,7 @@ from raftnet.raft.membership import Membership, decode_membership
 from raftnet.storage.logfile import LOG_NAME, NEW_LOG_NAME
 from raftnet.storage.metafile import (FORMAT, IDENTITY_NAME, META_NAME, NEW_SUFFIX, check_format,
                                       read_identity, refuse_older, write_renamed)
+from raftnet.storage.pagetable import SUSPECT_NAME, file_number
 from raftnet.storage.records import HEADER_BYTES, decode_header, scan_records
 from raftnet.storage.snapshot import MADE_PREFIX, RECEIVED_NAME, SNAPSHOT_NAME, read_header
 
@@ -116,9 +117,9 @@ def finish_setting_aside(disk, healing: Healing, begin: bool = False) -> Healing
     if begin:
         _write(disk, healing)
     for name in disk.list():
-        if name in HISTORY_NAMES:
+        if name in HISTORY_NAMES or file_number(name):
             disk.rename(name, f"{DAMAGED_PREFIX}{healing.number}.{name}")
-        elif is_provisional(name) or name == UNFINISHED_NAME:
+        elif is_provisional(name) or name in (UNFINISHED_NAME, SUSPECT_NAME):
             disk.remove(name)
     disk.sync_directory()
     healing = healing._replace(done=True)

@@ -9,9 +9,12 @@ what found no space becomes DiskFullError, except a sync: every failed sync must
 
 import contextlib
 import errno
+import functools
 import os
 import signal
+import tempfile
 import threading
+from collections.abc import Callable
 
 from raftnet.errors import DirectoryLockedError, DiskFullError, StorageError
 from raftnet.storage import syncing
@@ -26,6 +29,7 @@ _NO_SPACE = (errno.ENOSPC, errno.EDQUOT)
 _HELD_ELSEWHERE = (errno.EWOULDBLOCK, errno.EACCES)
 _SET_LEASE = getattr(fcntl, "F_SETLEASE", None)     # Linux
 _FREED_BYTES = 8 * 1024 * 1024  # of a file without a name, at a time
+_PUNCH_HOLE = 3                 # FALLOC_FL_KEEP_SIZE | FALLOC_FL_PUNCH_HOLE
 
 
 class Disk:
@@ -94,6 +98,19 @@ class Disk:
         except OSError as error:
             raise self._error("open", self.path(name), error) from error
         self._names[handle] = name
+        return handle
+
+    def open_temporary(self) -> int:
+        """Create a file without a name, which vanishes when it is closed."""
+        directory = self.directory
+        while not os.path.isdir(directory):     # a restore creates it only after loading the state
+            directory = os.path.dirname(directory)
+        try:
+            with tempfile.TemporaryFile(dir=directory) as file:
+                handle = os.dup(file.fileno())
+        except OSError as error:
+            raise self._error("create a temporary file", directory, error) from error
+        self._names[handle] = ""
         return handle
 
     def close(self, handle: int) -> None:
@@ -169,6 +186,20 @@ class Disk:
         except OSError as error:
             raise self._handle_error("truncate", handle, error) from error
 
+    def punch_hole(self, handle: int, offset: int, count: int) -> None:
+        """Free the space of these bytes, if the system can. They may read as zeros afterwards."""
+        with contextlib.suppress(OSError):
+            if (fallocate := _load_fallocate()) is not None:
+                fallocate(handle, _PUNCH_HOLE, offset, count)
+
+    def prefetch(self, handle: int, offset: int, count: int) -> None:
+        """Have the system load these bytes into its cache. Errors are left for the read."""
+        with contextlib.suppress(OSError):
+            if hasattr(os, "posix_fadvise"):
+                os.posix_fadvise(handle, offset, count, os.POSIX_FADV_WILLNEED)
+            else:
+                os.pread(handle, count, offset)
+
     def sync(self, handle: int) -> None:
         """Make the file's bytes and size durable (not its name: `sync_directory`)."""
         try:
@@ -219,6 +250,20 @@ class Disk:
     def _sync_error(self, path: str, error: OSError) -> StorageError:
         """Also without space it is final: what was to be synced is lost."""
         return StorageError(f"{path}: cannot sync: {error.strerror or error}")
+
+
+@functools.cache    # each CDLL is a reference cycle, and nodes run without the cyclic collector
+def _load_fallocate() -> Callable[[int, int, int, int], int] | None:
+    """Return the C library's fallocate, or None if it has none. Raises OSError."""
+    try:
+        import ctypes  # slow to load, and most nodes never need it
+    except ImportError:
+        return None
+    library = ctypes.CDLL(None)
+    fallocate = getattr(library, "fallocate64", None) or getattr(library, "fallocate", None)
+    if fallocate is not None:
+        fallocate.argtypes = ctypes.c_int, ctypes.c_int, ctypes.c_int64, ctypes.c_int64
+    return fallocate
 
 
 def _close_nameless(handle: int) -> None:

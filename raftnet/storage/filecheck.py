@@ -28,6 +28,7 @@ from raftnet.storage.metafile import (
     Identity,
     encode_identity,
 )
+from raftnet.storage.pagefiles import PageFiles
 from raftnet.storage.snapshot import SNAPSHOT_NAME
 from raftnet.storage.store import Store
 
@@ -51,8 +52,9 @@ class FileCheck:
     """The check for one Store on a real disk. It raises FilesLostError, with one line that says
     what is gone and what to do, or StorageError if the disk cannot be read."""
 
-    def __init__(self, store: Store):
+    def __init__(self, store: Store, pages: PageFiles | None = None):
         self._store = store
+        self._pages = pages
         self._directory: str = store.disk.directory
         self._stamp: tuple[int, int, int] | None = None     # of the directory, at the last check
         self._changed_s = 0.0       # when that stamp was first seen
@@ -129,6 +131,8 @@ class FileCheck:
         if snapshot is not None:
             handles[SNAPSHOT_NAME] = snapshot.handle
         missing = [name for name, handle in handles.items() if not disk.is_named(handle, name)]
+        if self._pages is not None:
+            missing += self._pages.missing()
         return missing if self._has_identity() else [*missing, IDENTITY_NAME]
 
     def _has_identity(self) -> bool:

@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from raftnet.errors import CorruptFileError, DamagedError, StorageError
 from raftnet.raft.membership import promises_nothing
+from raftnet.storage import pagetable
 from raftnet.storage.damage import (UNFINISHED_NAME, Healing, finish_setting_aside,
                                     is_provisional, read_healing, remove_healing)
 from raftnet.storage.logfile import LOG_NAME, NEW_LOG_NAME, LogFile
@@ -55,6 +56,8 @@ def open_directory(disk, make_node_id: Callable[[], int], report: Report,
     if disk.exists(UNFINISHED_NAME):
         disk.sync_directory()
         disk.remove(UNFINISHED_NAME)
+    if disk.exists(pagetable.SUSPECT_NAME):
+        disk.remove(pagetable.SUSPECT_NAME)     # the snapshot does not need the damaged page
     disk.sync_directory()
     return opened
 
@@ -111,9 +114,25 @@ def _open_snapshot(disk, identity: Identity, report: Report) -> SnapshotFile | N
     if snapshot.cluster_id != identity.cluster_id:
         raise CorruptFileError(path, 0, "the snapshot belongs to a different cluster")
     snapshot.verify_checksum()
+    _check_pages(disk, snapshot)
     report(f"{path}: verified up to entry {snapshot.meta.index} of term {snapshot.meta.term}, "
-           f"{snapshot.meta.size} bytes")
+           f"{snapshot.file_bytes} bytes")
     return snapshot
+
+
+def _check_pages(disk, snapshot: SnapshotFile) -> None:
+    """Check the sizes of the page files. Read the pages only if the last run found damage."""
+    ends = {place.file: place.offset + place.size for place in sorted(snapshot.pages)}
+    for number, end in ends.items():
+        handle = pagetable.open_file(disk, number)
+        size = disk.size(handle)
+        disk.close(handle)
+        if size < end:
+            raise CorruptFileError(disk.path(pagetable.file_name(number)), size,
+                                   f"the file was truncated: the snapshot needs {end} bytes")
+    if disk.exists(pagetable.SUSPECT_NAME):
+        for _ in snapshot.page_pieces():
+            pass
 
 
 def _fits(disk, snapshot: SnapshotFile | None, log: LogFile) -> bool:

@@ -11,19 +11,28 @@ Layout (big-endian; files.md, Snapshot header):
 header's CRC-32: a block is none at another place or in another snapshot. `checksum` is the CRC-32
 of the whole file before it; with index, term and size it names this file among all others.
 
+A snapshot that refers to page files ends with the blocks of its page table (pagetable.py) and a
+footer. Followers and backups get its complete form instead: the same blocks of the state, and then
+one block for each page. That form is an ordinary snapshot file, which `read` assembles on the fly.
+
 Rules: bytes here only; what is in the pieces is the machine's affair, which file is the snapshot
 is store.py's. Whoever builds something from `pieces` must not use it before their end.
 """
 
 import struct
+from bisect import bisect_right
 from collections.abc import Iterable, Iterator
+from itertools import accumulate, groupby
+from operator import attrgetter
 from typing import NamedTuple
 from zlib import crc32
 
 from raftnet.errors import CorruptFileError, DamagedError, DiskFullError, MalformedError
 from raftnet.raft.membership import Membership, decode_membership, encode_membership
 from raftnet.raft.types import SnapshotMeta
+from raftnet.storage import pagetable
 from raftnet.storage.metafile import FORMAT, check_format, refuse_older
+from raftnet.storage.pagetable import Place
 
 SNAPSHOT_NAME = "snapshot"
 RECEIVED_NAME = "snapshot.received"
@@ -41,6 +50,10 @@ WRITE_BYTES = 1024 * 1024           # gathered for one write
 SYNC_BYTES = 8 * 1024 * 1024        # written between two syncs: a huge one would hold up the log's
 _CRC = struct.Struct(">I")
 _LOW_32 = 0xFFFFFFFF
+FOOTER = struct.Struct(">QI8s")     # offset of the page table, checksum of the complete form, magic
+FOOTER_MAGIC = b"RN-PAGES"
+_PAGE_END = b"\0"                   # follows each page, so that no message can imitate the footer
+_TABLE_BYTES = 3_000 * pagetable.ROW.size       # of one block
 
 
 class SnapshotHeader(NamedTuple):
@@ -103,10 +116,36 @@ def encode_end(offset: int, checksum: int) -> bytes:
     return lead + _CRC.pack(crc32(lead, checksum))
 
 
+def _page_head(place: Place, offset: int, header_checksum: int) -> bytes:
+    """Return the head of a page's block at `offset` of the complete form."""
+    check = crc32(_PAGE_END, pagetable.extend_checksum(header_checksum ^ offset & _LOW_32, place))
+    return BLOCK_HEAD.pack(place.size + len(_PAGE_END), check)
+
+
+def _block_bytes(place: Place) -> int:
+    return BLOCK_HEAD.size + place.size + len(_PAGE_END)
+
+
+def _table_pieces(places: list[Place], start: int, checksum: int,
+                  header_checksum: int) -> Iterator[bytes]:
+    """Yield the page table that begins at `start`, after bytes with this checksum, and the footer.
+    """
+    table = b"".join(pagetable.ROW.pack(*place) for place in places)
+    for first in range(0, len(table), _TABLE_BYTES):
+        yield table[first:first + _TABLE_BYTES]
+    offset = start
+    for place in places:
+        checksum = crc32(_page_head(place, offset, header_checksum), checksum)
+        checksum = crc32(_PAGE_END, pagetable.extend_checksum(checksum, place))
+        offset += _block_bytes(place)
+    yield FOOTER.pack(start, END.unpack(encode_end(offset, checksum))[2], FOOTER_MAGIC)
+
+
 def write_snapshot(disk, name: str, index: int, term: int, membership_index: int,
                    membership: Membership, digest: int, cluster_id: bytes,
-                   pieces: Iterable[bytes]) -> SnapshotMeta:
+                   pieces: Iterable[bytes], pages: Iterable[Place] = ()) -> SnapshotMeta:
     """Write the file from the pieces of the state; synced, but neither its name nor renamed.
+    `pages` is read after the pieces. The result describes the file, not its complete form.
 
     Holds a few MiB at most. Raises DiskFullError (nothing of the file stays) and StorageError.
     """
@@ -118,6 +157,9 @@ def write_snapshot(disk, name: str, index: int, term: int, membership_index: int
         out = _Output(disk, handle, header)
         for piece in pieces:
             out.add(encode_block(piece, out.offset, header_checksum))
+        if places := list(pages):
+            for piece in _table_pieces(places, out.offset, out.checksum, header_checksum):
+                out.add(encode_block(piece, out.offset, header_checksum))
         end = encode_end(out.offset, out.checksum)
         out.add(end)
         out.flush()
@@ -163,6 +205,8 @@ class _Output:
 class SnapshotFile:
     """The read side: one open handle, which stays readable after its name went to another file.
 
+    `meta` and `read` describe the complete form, and `file_bytes` the file itself.
+
     Any thread may read. Whoever holds one that was replaced closes it.
     """
 
@@ -175,6 +219,9 @@ class SnapshotFile:
         self.cluster_id = header.cluster_id
         self.meta = SnapshotMeta(header.index, header.term, header.membership_index,
                                  header.membership, header.digest, size, checksum)
+        self.file_bytes, self._file_checksum = size, checksum
+        self.pages: list[Place] = []
+        self._starts = [size]       # in the complete form: of each page, and of the end mark
         self.closed = False
         self._verified_checksum: int | None = None      # of all before the end mark
 
@@ -197,10 +244,26 @@ class SnapshotFile:
                 raise CorruptFileError(path, max(0, size - END_BYTES),
                                        "the end marker is missing: the file was truncated to "
                                        f"{size} bytes or never completed")
+            file = cls(disk, name, handle, header, size, checksum)
+            file._load_table()
         except BaseException:
             disk.close(handle)
             raise
-        return cls(disk, name, handle, header, size, checksum)
+        return file
+
+    def _load_table(self) -> None:
+        footer = self._read(self.file_bytes - END_BYTES - FOOTER.size, FOOTER.size)
+        if not footer.endswith(FOOTER_MAGIC):
+            return
+        start, checksum, _ = FOOTER.unpack(footer)
+        start = min(start, self.file_bytes - END_BYTES)     # not verified yet
+        pieces = [piece for _, _, piece in self._blocks(start)]
+        table = b"".join(pieces[:-1])
+        if pieces[-1:] != [footer] or len(table) % pagetable.ROW.size:
+            raise self._damaged(start, "the page table is invalid")
+        self.pages = list(map(Place._make, pagetable.ROW.iter_unpack(table)))
+        self._starts = list(accumulate(map(_block_bytes, self.pages), initial=start))
+        self.meta = self.meta._replace(size=self._starts[-1] + END_BYTES, checksum=checksum)
 
     @property
     def path(self) -> str:
@@ -215,8 +278,8 @@ class SnapshotFile:
     def is_unchanged(self) -> bool:
         """Whether the end mark is still there: nobody cut the file, or put another one's bytes into
         it."""
-        size = self.meta.size
-        return self.read(size - END_BYTES, END_BYTES + 1) == END.pack(0, size, self.meta.checksum)
+        size = self.file_bytes
+        return self._read(size - END_BYTES, END_BYTES + 1) == END.pack(0, size, self._file_checksum)
 
     def pieces(self, trusts_verify: bool = False) -> Iterator[bytes]:
         """The pieces of the state, each verified; at their end the whole file is. With
@@ -224,11 +287,38 @@ class SnapshotFile:
 
         Raises CorruptFileError with path and offset.
         """
-        header, size = self._header, self.meta.size
+        end = self._header.end
         known = self._verified_checksum if trusts_verify else None
-        checksum = crc32(self.read(0, header.end))
-        offset = position = header.end      # in the file, in the buffer
-        buffer, start = b"", header.end     # the bytes from `start` of the file on
+        checksum = crc32(self._read(0, end))
+        for offset, head, piece in self._blocks(end):
+            if known is None:
+                checksum = crc32(piece, crc32(head, checksum))
+            end = offset + len(head) + len(piece)
+            if offset < self._starts[0]:
+                yield piece
+        self._check_end(end, checksum if known is None else known)
+        if known is None:
+            self._verified_checksum = checksum
+
+    def page_pieces(self) -> Iterator[bytes]:
+        """Yield the remaining pieces of the complete form, each verified. Raises DamagedError."""
+        for place, data in self._read_pages(self.pages):
+            path = self._disk.path(pagetable.file_name(place.file))
+            yield pagetable.verified(data, place, path) + _PAGE_END
+
+    def _read_pages(self, places: list[Place]) -> Iterator[tuple[Place, bytes]]:
+        for number, run in groupby(places, attrgetter("file")):
+            handle = pagetable.open_file(self._disk, number)
+            try:
+                for place in run:
+                    yield place, self._disk.read_at(handle, place.offset, place.size)
+            finally:
+                self._disk.close(handle)
+
+    def _blocks(self, offset: int) -> Iterator[tuple[int, bytes, bytes]]:
+        """Yield the offset, the head and the verified piece of each block from `offset` on."""
+        header, size = self._header, self.file_bytes
+        buffer, start = b"", offset         # the bytes from `start` of the file on
         while True:
             position = offset - start
             wanted = BLOCK_HEAD.size
@@ -246,26 +336,19 @@ class SnapshotFile:
             piece = buffer[position + BLOCK_HEAD.size:block_end]
             if crc32(piece, header.checksum ^ offset & _LOW_32) != check:
                 raise self._damaged(offset, "the block's checksum does not match")
-            if known is None:
-                checksum = crc32(piece, crc32(buffer[position:position + BLOCK_HEAD.size],
-                                              checksum))
+            yield offset, buffer[position:position + BLOCK_HEAD.size], piece
             offset += wanted
-            yield piece
-        self._check_end(offset, checksum if known is None else known)
-        if known is None:
-            self._verified_checksum = checksum
 
     def _more(self, offset: int, wanted: int) -> bytes:
         """Return at least `wanted` bytes from `offset` on."""
-        data = self.read(offset, min(max(READ_BYTES, wanted), self.meta.size - offset))
+        data = self._read(offset, min(max(READ_BYTES, wanted), self.file_bytes - offset))
         if len(data) < wanted:
             raise self._damaged(offset, "the file ends in the middle of a block")
         return data
 
     def _check_end(self, offset: int, checksum: int) -> None:
-        size = self.meta.size
-        if (offset != size - END_BYTES
-                or self.read(offset, END_BYTES + 1) != encode_end(offset, checksum)):
+        if (offset != self.file_bytes - END_BYTES
+                or self._read(offset, END_BYTES + 1) != encode_end(offset, checksum)):
             raise self._damaged(offset, "the end marker does not match the file's contents")
 
     def verify(self) -> None:
@@ -276,16 +359,31 @@ class SnapshotFile:
     def verify_checksum(self) -> None:
         """Like `verify`, but faster, for a caller that reads the pieces afterwards. It checks the
         blocks only to locate the damage, if the checksum of the whole file does not match."""
-        end, checksum = self.meta.size - END_BYTES, 0
+        end, checksum = self.file_bytes - END_BYTES, 0
         for offset in range(0, end, READ_BYTES):
-            checksum = crc32(self.read(offset, min(READ_BYTES, end - offset)), checksum)
-        if self.read(end, END_BYTES + 1) == encode_end(end, checksum):
+            checksum = crc32(self._read(offset, min(READ_BYTES, end - offset)), checksum)
+        if self._read(end, END_BYTES + 1) == encode_end(end, checksum):
             self._verified_checksum = checksum
         else:
             self.verify()
 
     def read(self, offset: int, count: int) -> bytes:
-        """Bytes of the file, for a transfer; fewer only where it ends."""
+        """Return bytes of the complete form, for a transfer; fewer only where it ends. The receiver
+        verifies them."""
+        starts, end = self._starts, offset + count
+        parts = [self._read(offset, min(end, starts[0]) - offset)] if offset < starts[0] else []
+        if self.pages and end > starts[0]:
+            first, last = max(0, bisect_right(starts, offset) - 1), bisect_right(starts, end - 1)
+            blocks = []
+            for number, (place, data) in enumerate(self._read_pages(self.pages[first:last]), first):
+                blocks += (_page_head(place, starts[number], self._header.checksum),
+                           data.ljust(place.size, b"\0"), _PAGE_END)
+            if end > starts[-1]:
+                blocks.append(END.pack(0, self.meta.size, self.meta.checksum))
+            parts.append(b"".join(blocks)[max(0, offset - starts[first]):end - starts[first]])
+        return b"".join(parts)
+
+    def _read(self, offset: int, count: int) -> bytes:
         return self._disk.read_at(self._handle, offset, count)
 
     def sync(self) -> None:

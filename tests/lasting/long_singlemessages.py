@@ -21,7 +21,8 @@ from raftnet.machine.contents.message import Message
 from raftnet.machine.machine import Machine
 from raftnet.machine.paging.pager import Pager
 from raftnet.raft.entry import EntryKind, encode_entry
-from raftnet.storage.scratch import ScratchFiles
+from raftnet.storage.disk import Disk
+from raftnet.storage.pagefiles import PageFiles
 from raftnet.wire import commands, jobs, listings, queuecommands, queueresults, requests
 from raftnet.wire.commands import Status
 from raftnet.wire.listings import Query
@@ -146,9 +147,9 @@ class StateMachineTest(unittest.TestCase):
 
     def fill_paged(self, command):
         """Fill the queue, and page its bodies to real scratch files."""
-        scratch = ScratchFiles(self.enterContext(tempfile.TemporaryDirectory()), is_threaded=False)
-        self.addCleanup(scratch.close)
-        self.machine.executor.pager = Pager(PagingConfig(), scratch)
+        disk = Disk(self.enterContext(tempfile.TemporaryDirectory()))
+        self.addCleanup(disk.close_all)
+        self.machine.executor.pager = Pager(PagingConfig(), PageFiles(disk, is_temporary=True))
         self.fill(command)
         self.assertTrue(self.machine.executor.pager.is_paging)
 

@@ -133,11 +133,11 @@ class SnapshotProcessTest(unittest.TestCase):
     def test_why_it_ended_without_a_word(self):
         self.start(FAILING)
         self.assertEqual(self.outcome(),
-                         ("failed", "the snapshot process exited with status 7: the last line"))
+                         ("died", "the snapshot process exited with status 7: the last line"))
 
     def test_one_that_is_killed(self):
         self.start(WAITING).kill()
-        self.assertEqual(self.outcome(), ("failed", "the snapshot process exited with status -9"))
+        self.assertEqual(self.outcome(), ("died", "the snapshot process exited with status -9"))
 
     def test_its_priority(self):
         own = os.getpriority(os.PRIO_PROCESS, 0)

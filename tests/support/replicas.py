@@ -84,8 +84,11 @@ class Ports:
         self.jobs += jobs
         return 0
 
-    def make_snapshot(self, order):
+    def make_snapshot(self, order, capture):
+        if capture is not None:     # as a fork would
+            capture.pieces, capture.pages = list(capture.pieces), list(capture.pages)
         self.orders.append(order)
+        self.capture = capture
 
     def hurry(self):
         pass
@@ -268,7 +271,10 @@ class Nodes:
                 self.at(address).replica.client_frame(("node", sender, address), 1, kind, body)
         self.disk(node)
         for order in ports.take("orders"):
-            make_snapshot(node.disk, self.config, order)
+            if ports.capture is None:
+                make_snapshot(node.disk, self.config, order)
+            else:
+                ports.capture.write(node.disk)
             node.replica.snapshots.made(order)
         for client, request_id, kind, body in ports.take("answers"):
             if isinstance(client, tuple) and client[0] == "node":

@@ -11,7 +11,8 @@ from raftnet.machine.paging.pager import Pager
 from raftnet.machine.snapshot.state import encode_state
 from raftnet.node.snapshots.rebuild import SnapshotOrder, make_snapshot, rebuild
 from raftnet.raft.entry import EntryKind
-from raftnet.storage.scratch import ScratchFiles
+from raftnet.storage.disk import Disk
+from raftnet.storage.pagefiles import PageFiles
 from raftnet.wire import commands, requests
 from raftnet.wire.operations import ROWS, Operation
 from tests.support import forks
@@ -116,9 +117,10 @@ class FilesTest(Version4Case):
         self.assertLessEqual({14, 15, 16, 17}, sections)
 
     def test_the_backlog_is_large_enough_to_be_paged(self):
-        scratch = ScratchFiles(self.path("log"), is_threaded=False)
-        self.addCleanup(scratch.close)
-        machine = rebuild(self.disk("log"), Config(), pager=Pager(scratch=scratch)).machine
+        disk = Disk(self.path("log"))
+        self.addCleanup(disk.close_all)
+        pager = Pager(files=PageFiles(disk, is_temporary=True))
+        machine = rebuild(self.disk("log"), Config(), pager=pager).machine
         self.assertTrue(machine.executor.pager.has_pages)
 
     def test_the_move_is_half_done(self):

@@ -158,6 +158,13 @@ class SimulatedDisk:
         self._handle_names[handle] = name
         return handle
 
+    def open_temporary(self) -> int:
+        """As Disk.open_temporary."""
+        handle = self._next_handle
+        self._next_handle += 1
+        self._handles[handle], self._handle_names[handle] = _File(b""), ""
+        return handle
+
     def close(self, handle: int) -> None:
         """As Disk.close."""
         del self._handles[handle], self._handle_names[handle]
@@ -215,6 +222,15 @@ class SimulatedDisk:
         file.truncate(size)
         if fails:
             self._fail("cut", name)
+
+    def punch_hole(self, handle: int, offset: int, count: int) -> None:
+        """As Disk.punch_hole."""
+        file = self._handles[handle]
+        if (count := min(count, len(file.content) - offset)) > 0:
+            file.write(offset, bytes(count))
+
+    def prefetch(self, handle: int, offset: int, count: int) -> None:
+        """As Disk.prefetch; there is no cache to load."""
 
     def sync(self, handle: int) -> None:
         """As Disk.sync."""

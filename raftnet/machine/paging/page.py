@@ -1,6 +1,6 @@
 """Pages of message bodies, and the references to those bodies that queues hold.
 
-A page is freed with its last PagedBody, and its space in the scratch files with it. Nodes run
+A page is freed with its last PagedBody, and its space in the page files with it. Nodes run
 without the cyclic collector, so nothing that a page refers to may refer back to it strongly.
 """
 
@@ -17,15 +17,14 @@ _PAGE, _NUMBER = attrgetter("page"), attrgetter("number")
 class Page:
     """Consecutive bodies, usually of one queue. Only the last page of a queue is still growing."""
 
-    __slots__ = ("__weakref__", "checksum", "data", "ends", "extent", "following", "is_prefetched",
+    __slots__ = ("__weakref__", "data", "ends", "extent", "following", "is_prefetched",
                  "load")
 
     def __init__(self, load: Callable[["Page"], bytes]) -> None:
-        self.data: bytes | bytearray | None = bytearray()   # None: only in the scratch files
+        self.data: bytes | bytearray | None = bytearray()   # None: only in the page files
         self.ends = array("I", (0,))        # body n is data[ends[n]:ends[n + 1]]
         self.load = load                    # reads `data` back
-        self.checksum = 0
-        self.extent: Any = None             # its place in the scratch files, once it is written
+        self.extent: Any = None             # its place in the page files, once it is written
         self.following: ReferenceType[Page] | None = None   # the next page of the same queue
         self.is_prefetched = False
 

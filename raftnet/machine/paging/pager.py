@@ -15,7 +15,7 @@ from weakref import ref
 
 from raftnet.config import PagingConfig
 from raftnet.machine.paging.page import Body, Page, PagedBody
-from raftnet.machine.paging.pagestore import PageStore, Scratch
+from raftnet.machine.paging.pagestore import Files, PageStore
 
 _BODIES_MAX = 256           # per page, so that their numbers are integers that Python shares
 _BYTES_PER_QUEUE = 256      # more input between two checks, because a check visits every queue
@@ -26,21 +26,21 @@ _NEVER_BYTES = 1 << 62
 
 
 class Pager:
-    """The paging of one machine. Without `scratch`, all bodies stay in memory. With `must_write`, a
+    """The paging of one machine. Without `files`, all bodies stay in memory. With `must_write`, a
     failed write raises StorageError instead of leaving its pages in memory."""
 
     __slots__ = ("_config", "_filled", "_must_write", "_open", "_open_bytes", "has_pages",
                  "is_paging", "store", "unchecked_bytes_left")
 
-    def __init__(self, config: PagingConfig | None = None, scratch: Scratch | None = None,
+    def __init__(self, config: PagingConfig | None = None, files: Files | None = None,
                  must_write: bool = False) -> None:
         self._config = config or PagingConfig()
         self._must_write = must_write
-        self.store = None if scratch is None else PageStore(self._config, scratch)
+        self.store = None if files is None else PageStore(self._config, files)
         self.is_paging = False      # whether callers should pass new bodies to `page_out`
         self.has_pages = False      # False: every body is bytes
         # Callers subtract the size of their input, and call `check` when this falls below 0.
-        self.unchecked_bytes_left = _NEVER_BYTES if scratch is None else self._config.check_bytes
+        self.unchecked_bytes_left = _NEVER_BYTES if files is None else self._config.check_bytes
         self._open: dict[bytes, Page] = {}      # by queue
         self._open_bytes = 0                    # added since all open pages were last closed
         self._filled: set[bytes] = set()        # the queues that have filled a page since then

@@ -1,8 +1,8 @@
-"""PageStore: writes full pages to the scratch files in the background, and reads them back.
+"""PageStore: writes full pages to the page files in the background, and reads them back.
 
 A page keeps its bytes in memory until they are written, so a full or failing disk loses nothing. A
 page that cannot be read back raises StorageError. The node then stops without a reply, and its next
-start builds the pages again.
+start recovers the page.
 
 The background work touches only `_unwritten`, the pages in it, `_written_bytes` and `failure`.
 """
@@ -11,7 +11,6 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, Protocol
 from weakref import ReferenceType, ref
-from zlib import crc32
 
 from raftnet.config import PagingConfig
 from raftnet.errors import StorageError
@@ -20,17 +19,15 @@ from raftnet.machine.paging.page import Page
 _PAGES_PER_WRITE_MAX = 256
 
 
-class Scratch(Protocol):
-    """Temporary files, and a thread for their I/O. An extent is a place in those files, which is
+class Files(Protocol):
+    """The page files, and a thread for their I/O. An extent is a place in those files, which may be
     freed when nothing refers to the extent any more."""
-
-    directory: str
 
     def write(self, pieces: list[bytes | bytearray]) -> list[Any]:
         """Write all pieces, and return their extents. Raises StorageError."""
 
     def read(self, extent: Any) -> bytes:
-        """Return the piece that was written there. Raises StorageError."""
+        """Return the piece that was written there, verified. Raises StorageError."""
 
     def prefetch(self, extents: list[Any]) -> None:
         """Have the system load these extents into its cache."""
@@ -45,11 +42,11 @@ class Scratch(Protocol):
 class PageStore:
     """The full pages of one machine. It refers to them only weakly."""
 
-    def __init__(self, config: PagingConfig, scratch: Scratch) -> None:
+    def __init__(self, config: PagingConfig, files: Files) -> None:
         self.failure: StorageError | None = None    # of the last write
         self.cache_bytes = config.share_bytes       # for pages that were read back
         self._config = config
-        self._scratch = scratch
+        self._files = files
         self._unwritten: deque[tuple[ReferenceType[Page], int]] = deque()   # with their sizes
         self._added_bytes = self._flushed_bytes = self._written_bytes = 0   # totals
         self._cached: deque[tuple[ReferenceType[Page], int]] = deque()      # read back, in order
@@ -63,13 +60,13 @@ class PageStore:
             self.flush()
             if (self._added_bytes - self._written_bytes > self._config.share_bytes
                     and self.failure is None):
-                self._scratch.wait()
+                self._files.wait()
 
     def flush(self) -> None:
         """Start to write the pages that are still in memory, also after a failed write."""
         if self._unwritten:
             self._flushed_bytes = self._added_bytes
-            self._scratch.run(self._write)
+            self._files.run(self._write)
 
     def _write(self) -> None:
         unwritten = self._unwritten
@@ -78,24 +75,21 @@ class PageStore:
             pages = [page for reference, _ in batch if (page := reference()) is not None]
             pieces = [page.data or b"" for page in pages]
             try:
-                extents = self._scratch.write(pieces)
+                extents = self._files.write(pieces)
             except StorageError as error:
                 unwritten.extendleft(reversed(batch))
                 self.failure = type(error)(str(error))      # its traceback would hold the pages
                 return
-            for page, piece, extent in zip(pages, pieces, extents, strict=True):
-                page.checksum, page.extent = crc32(piece), extent
-                page.data = None        # last, because a reader then uses the others
+            for page, extent in zip(pages, extents, strict=True):
+                page.extent = extent
+                page.data = None        # last, because a reader then uses the extent
             self._written_bytes += sum(size for _, size in batch)
             self.failure = None
 
     def load(self, page: Page) -> bytes:
         """Read a page back, and keep it in memory for a while. Raises StorageError."""
         self._read_ahead(page)
-        data = self._scratch.read(page.extent)
-        if len(data) != page.ends[-1] or crc32(data) != page.checksum:
-            raise StorageError(f"{self._scratch.directory}: a scratch file is damaged (wrong "
-                               "checksum); no data is lost: check the disk, then restart the node")
+        data = self._files.read(page.extent)
         cached = self._cached
         self._cached_bytes += len(data)
         while cached and self._cached_bytes > self.cache_bytes:
@@ -125,4 +119,4 @@ class PageStore:
             for page in missing:
                 page.is_prefetched = True
             extents = [page.extent for page in missing]
-            self._scratch.run(lambda: self._scratch.prefetch(extents))
+            self._files.run(lambda: self._files.prefetch(extents))

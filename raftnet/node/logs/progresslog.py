@@ -158,7 +158,7 @@ def log_paging(state: NodeState, before: str) -> str:
     if pager.store is None or not pager.has_pages:
         return ""
     failure = pager.store.failure
-    text = ("the queues hold a backlog: message bodies are paged to scratch files"
+    text = ("the queues hold a backlog: message bodies are moved to page files"
             if failure is None else f"{failure}; new message bodies stay in memory")
     if text != before:
         state.actions.say("paging", "%s", text, level=INFO if failure is None else WARNING)

@@ -3,10 +3,10 @@
 Besides the regular snapshot after enough log, there are two reasons to take one:
 
 - The state has become much smaller than the files. This snapshot waits until the state has stopped
-  shrinking, because making it means loading the large state once more.
+  shrinking, because one snapshot at the end costs less than several on the way.
 - The obsolete part of the files is large compared with the free space.
 
-Each of these snapshots frees at least half as many bytes as it has, so the bytes written stay
+Each of these snapshots frees at least half as many bytes as it writes, so the bytes written stay
 proportional to the work. If the estimate of the state was too low, the real size corrects it.
 """
 
@@ -40,8 +40,9 @@ class Footprint:
 
     @property
     def needed_bytes(self) -> int:
-        """The free space that a snapshot needs: for its scratch files, for itself, and for the log
-        that is written meanwhile. A small state needs none, so it can use a disk to the end."""
+        """The free space that a snapshot needs: the leader's snapshot arrives as one file, whose
+        bodies are copied to page files, and the log grows meanwhile. A small state needs none, so
+        it can use a disk to the end."""
         size = max(0, self.state_bytes - self._config.small_state_bytes)
         return 2 * size + min(size, self._config.disk_margin_bytes_max)
 
@@ -74,8 +75,9 @@ class Footprint:
         self._size, self._held_bytes, self._correction = StateSize(), 0, (0, 0)
         self.wants_snapshot, self._lowest = False, None
 
-    def update(self, is_idle: bool) -> None:
-        """Measure again. `is_idle`: no snapshot is being made."""
+    def update(self, is_idle: bool, paged_bytes: int = 0) -> None:
+        """Measure again. `is_idle`: no snapshot is being made. The next one need not write
+        `paged_bytes` of the state."""
         state = self._state
         if not state.machine.is_lent:
             self._size.update(state.machine)
@@ -86,7 +88,7 @@ class Footprint:
         self.state_bytes = max(estimate, min(real, real * (estimate + base) // (estimated + base)))
         self._measure_free(is_idle)
         self.wants_snapshot = (is_idle and self._size.is_known and not state.machine.is_lent
-                               and self._is_worthwhile())
+                               and self._is_worthwhile(paged_bytes))
 
     def _measure_free(self, is_idle: bool) -> None:
         """A running snapshot uses the space that was kept for it, which is no new shortage. So only
@@ -102,17 +104,18 @@ class Footprint:
             grown = state.store.bytes_behind(index) + max(0, self.state_bytes - size)
             self.free_bytes = max(self.free_bytes, free - grown)
 
-    def _is_worthwhile(self) -> bool:
+    def _is_worthwhile(self, paged_bytes: int) -> bool:
         state, config, size = self._state, self._config, self.state_bytes
         store, free = state.store, self.free_bytes
         index, snapshot_bytes = ((0, 0) if store.snapshot is None
                                  else (store.snapshot.meta.index, store.snapshot.meta.size))
         unapplied = store.bytes_behind(state.machine.applied_index)
         if free is not None:
-            if free < size:
+            if free < size - paged_bytes:
                 return False
             obsolete = snapshot_bytes + store.log_bytes - unapplied - size
-            if obsolete > max(free // _FREE_PARTS, size // 2, config.obsolete_bytes_min):
+            if obsolete > max(free // _FREE_PARTS, (size - paged_bytes) // 2,
+                              config.obsolete_bytes_min):
                 return True
         # A snapshot stores equal bodies once, so its state may have been larger than its file.
         held = max(snapshot_bytes, self._held_bytes) - config.small_state_bytes

@@ -11,17 +11,18 @@ Elsewhere: who asks for a snapshot and when (snapshots.py), the process that mak
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from itertools import chain
 
 from raftnet.config import Config
 from raftnet.errors import CorruptFileError, MalformedError, StorageError
 from raftnet.machine.machine import Applied, Machine
 from raftnet.machine.paging.pager import Pager
-from raftnet.machine.paging.pagestore import Scratch
 from raftnet.machine.snapshot.state import StateLoader, encode_state
 from raftnet.raft.entry import Entry, EntryKind
 from raftnet.raft.membership import NO_MEMBERSHIP, Membership, decode_membership
 from raftnet.raft.types import SnapshotMeta
 from raftnet.storage.logfile import LOG_NAME, LogFile
+from raftnet.storage.pagefiles import Extent, PageFiles
 from raftnet.storage.records import HEADER_BYTES, decode_header
 from raftnet.storage.snapshot import SNAPSHOT_NAME, SnapshotFile, write_snapshot
 
@@ -48,20 +49,25 @@ class Rebuilt:
 class SnapshotOrder:
     """A snapshot that is to be made."""
 
-    name: str           # of the new file in the data directory
-    index: int          # the last entry that it is to contain, committed and durable
+    name: str           # of the new file in the data directory; "": only check the files
+    index: int          # the last entry that it is to contain, committed
     term: int           # of that entry
     digest: int         # Machine.digest of the running node there
     cluster_id: bytes   # 16 bytes
 
 
-def load_machine(snapshot: SnapshotFile, config: Config, pager: Pager | None = None) -> Machine:
-    """The machine in a snapshot. Raises CorruptFileError where bytes are damaged, StorageError
-    where a program of another version wrote them."""
+def load_machine(snapshot: SnapshotFile, config: Config, pager: Pager | None = None,
+                 extents: list[Extent] | None = None) -> Machine:
+    """The machine in a snapshot. Without the `extents` of its pages, these are read and copied.
+    Raises DamagedError where bytes are damaged, StorageError where a program of another version
+    wrote them."""
     loader = StateLoader(config.machine, config.wire, pager)
     try:
-        for piece in snapshot.pieces(trusts_verify=True):
+        for piece in chain(snapshot.pieces(trusts_verify=True),
+                           () if extents else snapshot.page_pieces()):
             loader.feed(piece)
+        if extents:
+            loader.adopt(extents)
         machine = loader.finish()
     except MalformedError as error:
         raise StorageError(f"{snapshot.path}: {error}") from error     # its checksums match
@@ -80,19 +86,20 @@ def check_machine(machine: Machine, snapshot: SnapshotFile) -> None:
 
 def rebuild(disk, config: Config, index: int | None = None, report: Report = lambda text: None,
             watch: Watch | None = None, whole: bool = False, term: int = 0,
-            pager: Pager | None = None) -> Rebuilt:
+            pager: Pager | None = None, pages: PageFiles | None = None) -> Rebuilt:
     """The state of a data directory after the entry at `index` (None: the last in the log).
 
     It begins with the snapshot; with the log's first entry instead, where that is entry 1 and
     `index` lies below the snapshot or `whole` is wanted. `watch(rebuilt, entry, applied)` sees the
     state that it begins with (None, None), then each entry that is applied and what came of it.
     Where the `term` of that entry is given, what follows its record in the log is not read.
-    Without a `pager`, all message bodies are held in memory.
+    Without a `pager`, all message bodies are held in memory. With the pager's `pages` on the same
+    disk, the snapshot's pages are not copied.
     Raises CorruptFileError, and StorageError where the files do not hold that index.
     """
     log = _open_log(disk, report, (index, term) if term else None)
     try:
-        rebuilt = _begin(disk, config, log, index, whole, pager)
+        rebuilt = _begin(disk, config, log, index, whole, pager, pages)
         last = log.last_index if index is None else index
         if not rebuilt.index <= last <= max(rebuilt.index, log.last_index):
             first = rebuilt.index if log.base_index else 1
@@ -116,12 +123,13 @@ def rebuild(disk, config: Config, index: int | None = None, report: Report = lam
 
 def make_snapshot(disk, config: Config, order: SnapshotOrder,
                   report: Report = lambda text: None,
-                  scratch: Scratch | None = None) -> SnapshotMeta:
-    """Write the file, verified and synced. Raises StorageError (a part of the file may be there),
-    DiskFullError, and CorruptFileError where the files do not give the state that the running node
-    has."""
-    pager = Pager(config.paging, scratch, must_write=True)
-    rebuilt = _rebuild_what_stays(disk, config, order, report, pager)
+                  pages: PageFiles | None = None) -> SnapshotMeta | None:
+    """Replay the files, and write a snapshot with every body, verified and synced, if the order has
+    a name. Raises StorageError (a part of the file may be there), DiskFullError, and
+    CorruptFileError where the files do not give the state that the running node has."""
+    rebuilt = _rebuild_what_stays(disk, config, order, report, pages)
+    if not order.name:
+        return None
     write_snapshot(disk, order.name, rebuilt.index, rebuilt.term, rebuilt.membership_index,
                    rebuilt.membership, order.digest, order.cluster_id,
                    encode_state(rebuilt.machine))
@@ -134,7 +142,7 @@ def make_snapshot(disk, config: Config, order: SnapshotOrder,
 
 
 def _rebuild_what_stays(disk, config: Config, order: SnapshotOrder, report: Report,
-                        pager: Pager) -> Rebuilt:
+                        pages: PageFiles | None) -> Rebuilt:
     """As `rebuild`, beside a node that runs: what looks like damage is none where the node put
     other files in the place of those that were read."""
     names = (LOG_NAME, SNAPSHOT_NAME)
@@ -142,7 +150,8 @@ def _rebuild_what_stays(disk, config: Config, order: SnapshotOrder, report: Repo
     held = {name: disk.open(name, make=False) for name in names if disk.exists(name)}
     try:
         try:
-            rebuilt = rebuild(disk, config, order.index, report, term=order.term, pager=pager)
+            rebuilt = rebuild(disk, config, order.index, report, term=order.term,
+                              pager=Pager(config.paging, pages, must_write=True), pages=pages)
             if (rebuilt.term, rebuilt.machine.digest) != (order.term, order.digest):
                 raise CorruptFileError(disk.path(LOG_NAME), 0, "replaying the log up to entry "
                                        f"{order.index} does not produce the running node's state")
@@ -160,7 +169,7 @@ def _rebuild_what_stays(disk, config: Config, order: SnapshotOrder, report: Repo
 
 
 def _begin(disk, config: Config, log: LogFile, index: int | None, whole: bool,
-           pager: Pager | None) -> Rebuilt:
+           pager: Pager | None, pages: PageFiles | None) -> Rebuilt:
     """The state that entries are to be applied to, and what is known of the files."""
     known = log.last_index, log.torn_bytes
     nothing = Rebuilt(Machine(config.machine, config.wire, pager), 0, 0, 0, NO_MEMBERSHIP, *known)
@@ -184,7 +193,8 @@ def _begin(disk, config: Config, log: LogFile, index: int | None, whole: bool,
         if fits and not log.base_index and (whole or below):
             nothing.snapshot_index = meta.index
             return nothing
-        return Rebuilt(load_machine(snapshot, config, pager), meta.index, meta.term,
+        extents = None if pages is None else pages.adopt(meta.index, snapshot.pages)
+        return Rebuilt(load_machine(snapshot, config, pager, extents), meta.index, meta.term,
                        meta.membership_index, meta.membership, *known, meta.index)
     finally:
         snapshot.close()

@@ -5,7 +5,6 @@ taken for it. From a backup it holds what that held; from a directory all of its
 never committed. Its counters and its log index jump ahead, so that no number is given out twice.
 """
 
-import contextlib
 import os
 from collections.abc import Callable
 
@@ -20,7 +19,7 @@ from raftnet.raft.clusterid import cluster_id_of
 from raftnet.storage.disk import Disk
 from raftnet.storage.logfile import LOG_NAME
 from raftnet.storage.numbering import Numbering, choose_numbering
-from raftnet.storage.scratch import ScratchFiles
+from raftnet.storage.pagefiles import PageFiles
 from raftnet.storage.snapshot import SNAPSHOT_NAME, SnapshotFile
 from raftnet.storage.store import Image, Report, Store
 
@@ -36,9 +35,12 @@ def restore(disk, path: str, address: str, make_node_id: Callable[[], int], conf
     Raises StorageError if the directory is not empty or the clock cannot be right, CorruptFileError
     if the source is damaged.
     """
-    with contextlib.closing(ScratchFiles(disk.directory, is_threaded=False)) as scratch:
+    temporary = Disk(disk.directory)
+    try:
         _restore(disk, os.path.abspath(path), address, make_node_id, config, report, warn,
-                 Pager(config.paging, scratch, must_write=True))
+                 Pager(config.paging, PageFiles(temporary, is_temporary=True), must_write=True))
+    finally:
+        temporary.close_all()
 
 
 def _restore(disk, path: str, address: str, make_node_id: Callable[[], int], config: Config,

@@ -1,23 +1,31 @@
 """Snapshots of one node: making them, cutting the log behind them, giving and receiving them.
 
-Another process makes a snapshot from the files; its digest must be this node's. The log is cut only
-behind a durable snapshot. It keeps a tail for followers that are merely slow, and is not cut while
-one of them installs, up to a bound. A received snapshot is built into a second machine in slices,
-and takes the first one's place at once. Slices are counted in bytes: there is no clock here.
+A forked copy of the node writes a snapshot (capture.py). If the copy dies, a new process makes the
+snapshot from the files (rebuild.py). Now and then such a process also checks that the files lead to
+this node's digest. The pages of a snapshot are pinned from its order until its file is closed.
+
+The log is cut only behind a durable snapshot. It keeps a tail for followers that are merely slow,
+and is not cut while one of them installs, up to a bound. A received snapshot is built into a second
+machine in slices, and takes the first one's place at once. Slices are counted in bytes: there is no
+clock here.
 
 What leader and follower say to each other is in raft/install.py. footprint.py decides on the
-snapshots that shrink the files.
+snapshots that shrink the files, and backlog.py on those that save new pages.
 """
 
 from collections import deque
 from collections.abc import Iterator
+from contextlib import nullcontext
+from itertools import chain
 
 from raftnet.errors import CorruptFileError, ErrorCode, MalformedError
 from raftnet.machine.dismantle import dismantle
 from raftnet.machine.machine import Machine
-from raftnet.machine.snapshot.state import StateLoader
+from raftnet.machine.snapshot.state import StateLoader, encode_state
 from raftnet.node.logs.actionlog import ERROR, WARNING
 from raftnet.node.serving.gateway import Gateway
+from raftnet.node.snapshots.backlog import Backlog
+from raftnet.node.snapshots.capture import Capture
 from raftnet.node.snapshots.footprint import Footprint
 from raftnet.node.snapshots.rebuild import SnapshotOrder, check_machine
 from raftnet.node.state import NodeState
@@ -30,6 +38,8 @@ from raftnet.wire.snapshots import (
 
 _BEHIND_ENTRIES_MAX = 1_000     # of what is committed: as many as a turn applies out of the file
 _BEHIND_BYTES_MAX = 32 << 20    # the same in bytes, because entries may be large
+_COMMAND_BYTES = 128            # a large --snapshot-after allows one command for so many bytes
+_FIRST_CHECK_PARTS = 10         # the first check comes after one part in so many of the interval
 _FULL = "this node's disk is full: free up disk space"
 
 
@@ -50,6 +60,14 @@ class Snapshots:
         self._kept.clear()
         self._used_ms: dict[int, int] = {}          # by index: when it was last offered or read
         self.footprint = Footprint(self._state)
+        self._backlog = Backlog(self._state)
+        self.needs_machine = False                  # one is due, but the machine is lent
+        self._commands = 0                          # as counted when the last one was ordered
+        self._has_many_commands = False
+        self._check_ms = self._config.check_ms // _FIRST_CHECK_PARTS    # the next check: not before
+        self._checked_index = 0                     # of the last snapshot known to load
+        self._replayed_index = 0                    # of the snapshot that the order's process loads
+        self._is_forked = False                     # whether a copy of this node makes the order
         self._number = 0                            # of those made in this life
         self._order: SnapshotOrder | None = None    # being made, or about to be
         self._ordered = False                       # handed out to be made
@@ -68,6 +86,9 @@ class Snapshots:
         """The node runs, with what its directory holds."""
         self._current = self._state.store.snapshot
         self._log_base_index = self._state.store.log_base_index
+        self._checked_index, self._commands = self.index, self._count_commands()
+        if self._current is not None:
+            self._backlog.saved(self._current.meta.size - self._current.file_bytes)
 
     @property
     def is_idle(self) -> bool:
@@ -77,7 +98,7 @@ class Snapshots:
     @property
     def making(self) -> int:
         """Up to which entry a snapshot is being made; 0: none is."""
-        return self._order.index if self._order is not None else 0
+        return self._order.index if self._order is not None and self._order.name else 0
 
     @property
     def index(self) -> int:
@@ -103,17 +124,48 @@ class Snapshots:
         if state.disk_full and self._askers and self._order is None:
             self._refuse_askers(ErrorCode.DISK_FULL, _FULL)
         self._go_on()
-        if self._order is None and self._is_due():
+        is_due = self._order is None and self._is_due()
+        self.needs_machine = is_due and state.machine.is_lent
+        if is_due and not self.needs_machine:
             self._decide()
         self._hand_out()
         self._cut_log()
 
     def look(self) -> None:
         """Compare the files with the state and the free space; call this about twice a second."""
-        self.footprint.update(self.is_idle)
+        state, config = self._state, self._config
+        self._release_pages()
+        self._backlog.update(self._current)
+        self.footprint.update(self.is_idle, self._backlog.paged_bytes)
+        self._has_many_commands = (
+            self._count_commands() - self._commands
+            > max(config.commands_max, config.log_bytes_min // _COMMAND_BYTES)
+            and state.store.bytes_behind(self.index) > self._file_bytes)
+        if (state.now_ms >= self._check_ms and self.index > self._checked_index and self.is_idle
+                and not (state.machine.is_lent or state.disk_full)):
+            self._check_ms, self._checked_index = state.now_ms + config.check_ms, self.index
+            self._begin_order("")
+            state.due_ms = 0
+
+    def _count_commands(self) -> int:
+        """Return a number that grows with each write of a key, each message and each lease."""
+        executor = self._state.machine.executor
+        return executor.kv.version + executor.next_message_id + executor.leases.next_delivery
+
+    def _release_pages(self) -> None:
+        state = self._state
+        if state.pages is not None:
+            # The disk's thread may have replaced the current snapshot just now.
+            indexes = {file.meta.index for file in (*self._files(), state.store.snapshot)
+                       if file is not None and file.pages}
+            if self._order is not None:
+                indexes |= {self._order.index, self._replayed_index}
+            state.pages.release_except(indexes)
 
     def _is_due(self) -> bool:
-        state, is_wanted = self._state, self.footprint.wants_snapshot
+        state = self._state
+        is_wanted = (self.footprint.wants_snapshot or self._backlog.wants_snapshot
+                     or self._has_many_commands)
         if not (self._askers or is_wanted) and state.store.log_bytes <= self._trigger_bytes:
             return False        # nearly always
         applied = state.machine.applied_index
@@ -129,15 +181,19 @@ class Snapshots:
         # What came while one was made counts too, and so does all where a cut was not finished.
         store, config = state.store, self._config
         grown = store.bytes_behind(self.index)
-        if store.log_bytes - HEADER_BYTES - grown > max(config.tail_bytes, config.log_bytes_min):
+        if (store.log_bytes - HEADER_BYTES - grown > max(config.tail_bytes, config.log_bytes_min)
+                and not self._keeps_log(self.index)):
             grown = store.log_bytes
         return is_wanted or grown > self._trigger_bytes
 
     @property
     def _trigger_bytes(self) -> int:
         """How much of the log there may be behind the snapshot."""
-        held_bytes = self._current.meta.size if self._current is not None else 0
-        return max(self._config.log_bytes_min, self._config.log_per_snapshot * held_bytes)
+        return max(self._config.log_bytes_min, self._config.log_per_snapshot * self._file_bytes)
+
+    @property
+    def _file_bytes(self) -> int:
+        return self._current.file_bytes if self._current is not None else 0
 
     @property
     def _is_late(self) -> bool:
@@ -148,14 +204,28 @@ class Snapshots:
     def _decide(self) -> None:
         state = self._state
         self._number += 1
-        index = state.machine.applied_index
-        self._order = SnapshotOrder(
-            f"{MADE_PREFIX}{state.store.start_count}-{self._number}", index,
-            state.raft.log.term_at(index), state.machine.digest, state.cluster_id)
-        self._ordered = False
-        self.footprint.ordered(index)
+        order = self._begin_order(f"{MADE_PREFIX}{state.store.start_count}-{self._number}")
+        self._ordered = self._is_forked = True
+        self._commands, self._has_many_commands = self._count_commands(), False
+        self.footprint.ordered(order.index)
+        self._backlog.saved(self._backlog.paged_bytes)
         state.actions.say("snapshot", "taking a snapshot up to entry %d; the log has %d bytes",
-                          self._order.index, state.store.log_bytes)
+                          order.index, state.store.log_bytes)
+        extents = [] if self._backlog.may_refer() else None
+        capture = Capture(order, *state.raft.log.membership_at(order.index),
+                          encode_state(state.machine, extents=extents),
+                          () if extents is None else (extent.place for extent in extents))
+        with nullcontext() if state.pages is None else state.pages.pinning(order.index):
+            state.disk.make_snapshot(order, capture)
+
+    def _begin_order(self, name: str) -> SnapshotOrder:
+        state = self._state
+        index = state.machine.applied_index
+        self._order = SnapshotOrder(name, index, state.raft.log.term_at(index),
+                                    state.machine.digest, state.cluster_id)
+        self._ordered = self._is_forked = False
+        self._replayed_index = self.index
+        return self._order
 
     def _hand_out(self) -> None:
         state, order = self._state, self._order
@@ -163,7 +233,7 @@ class Snapshots:
         if (order is not None and not self._ordered
                 and state.raft.log.stable_index >= order.index):
             self._ordered = True
-            state.disk.make_snapshot(order)
+            state.disk.make_snapshot(order, None)
         elif self._is_late:
             state.disk.hurry()
 
@@ -180,21 +250,38 @@ class Snapshots:
         self._state.due_ms = 0
         if not self.is_current(order):
             return
+        if not order.name:
+            self._order = None
+            self._state.actions.say("snapshot check", "the snapshot and the log produce this "
+                                    "node's state at entry %d", order.index)
+            return
         made = SnapshotFile.open(self._state.store.disk, order.name)
         self._made = made.meta
         made.close()
         self.footprint.made(self._made.size)
         self._state.actions.say("snapshot", "finished the snapshot up to entry %d: %d bytes",
-                                self._made.index, self._made.size)
+                                self._made.index, made.file_bytes)
 
-    def failed(self, order: SnapshotOrder, reason: str) -> None:
-        """It could not be made; the log stays as it is."""
-        self._state.due_ms = 0
+    def failed(self, order: SnapshotOrder, reason: str, has_died: bool = False) -> None:
+        """It could not be made; the log stays as it is. `has_died`: without a report."""
+        state = self._state
+        state.due_ms = 0
         if not self.is_current(order):
             return
-        if self._state.store.disk.exists(order.name):
-            self._state.store.disk.remove(order.name)     # a part of it: it takes up space
+        if not order.name:
+            self._order, self._checked_index = None, 0
+            state.actions.say("snapshot check", "could not check the snapshot: %s", reason,
+                              level=ERROR)
+            return
+        if state.store.disk.exists(order.name):
+            state.store.disk.remove(order.name)     # a part of it: it takes up space
+        if has_died and self._is_forked:
+            self._ordered = self._is_forked = False
+            state.actions.say("snapshot", "%s; making the snapshot from the files instead", reason,
+                              level=WARNING)
+            return
         self._order = None
+        self._backlog.saved(0)
         self._fail(reason)
 
     def _fail(self, reason: str) -> None:
@@ -219,7 +306,9 @@ class Snapshots:
         if meta.index <= log.snapshot_index:
             self._void()        # an installed one is newer
             return
-        base_index = self._base(meta.index)
+        if log.stable_index < meta.index:
+            return              # applied, but not durable here yet
+        base_index = log.base_index if self._keeps_log(meta.index) else self._base(meta.index)
         installing = state.raft.installing_to()
         if installing and store.log_bytes < self._config.held_log_bytes_max:
             if not self._askers:
@@ -228,6 +317,19 @@ class Snapshots:
         self._cutting = Job(state.job_number, None, [],
                             compact=Compaction(self._order.name, meta, base_index))
         state.disk.write([self._cutting])
+
+    def _keeps_log(self, index: int) -> bool:
+        """Return whether the whole log stays, because a member that was recently present needs more
+        than its tail, and the log is smaller than the backlog that the member would get instead."""
+        state, config, raft = self._state, self._config, self._state.raft
+        if state.store.log_bytes >= self.footprint.limit_tail(
+                min(self._backlog.paged_bytes, config.held_log_bytes_max)):
+            return False
+        tail_index = state.store.index_before(index, config.tail_bytes)
+        return any(raft.log.base_index <= progress.match_index < tail_index
+                   and progress.heard_within(config.absent_ms, raft.now_ms) if progress.was_heard
+                   else state.now_ms - state.leader_known_ms < config.absent_ms
+                   for progress in raft.progress.values())
 
     def _base(self, index: int) -> int:
         """Behind which entry the log is to begin: a tail stays, and more of it for followers that
@@ -377,7 +479,8 @@ class Snapshots:
     def _verify(self, file: SnapshotFile) -> Iterator[int]:
         """Gives the bytes of each piece. Raises CorruptFileError: the node ends, and heals at its
         next start."""
-        for piece in file.pieces():
+        pages = self._state.pages
+        for piece in chain(file.pieces(), (pages.read_place(place) for place in file.pages)):
             yield len(piece)
             if file.closed:
                 return
@@ -441,6 +544,8 @@ class Snapshots:
         assert self._built is not None and self._built[0] == meta
         machine, self._built = self._built[1], None
         self.footprint.installed()
+        self._backlog.saved(0)
+        self._checked_index = meta.index
         before, background = self._state.machine, self._state.background
         replaced = dismantle(before, self._config.slice_messages)
         if not before.is_lent:

@@ -5,6 +5,7 @@ from unittest import mock
 
 from raftnet.config import Config, RaftConfig, SnapshotConfig
 from raftnet.errors import CorruptFileError, ErrorCode
+from raftnet.node.snapshots.capture import Capture
 from raftnet.node.snapshots.rebuild import make_snapshot
 from raftnet.node.snapshots.snapshots import Snapshots
 from raftnet.storage.currentfiles import CurrentFiles
@@ -90,9 +91,7 @@ class TestMaking(SnapshotCase):
 
     def test_what_came_while_one_was_made_counts(self):
         nodes = self.begin(small(log_bytes_min=2_000))
-        held = []
-        with mock.patch("tests.support.replicas.make_snapshot",
-                        lambda disk, config, order: held.append(order)), \
+        with mock.patch.object(Capture, "write"), \
                 mock.patch.object(Snapshots, "made", lambda *_: None):
             self.pass_messages(nodes, 60)
         for node in nodes.alive():

@@ -1,0 +1,56 @@
+"""Capture: a snapshot of the running machine, which a forked copy of the node writes."""
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+from raftnet.errors import DamagedError, StorageError
+from raftnet.node.snapshots.rebuild import SnapshotOrder
+from raftnet.raft.membership import Membership
+from raftnet.storage.disk import Disk
+from raftnet.storage.pagetable import Place, file_name
+from raftnet.storage.snapshot import SnapshotFile, write_snapshot
+
+
+@dataclass(slots=True)
+class Capture:
+    """`pieces` reads the machine lazily, so the machine must not change until it has ended. `pages`
+    is complete only after that."""
+
+    order: SnapshotOrder
+    membership_index: int
+    membership: Membership
+    pieces: Iterable[bytes]
+    pages: Iterable[Place]
+
+    def write(self, disk: Disk) -> None:
+        """Write and verify the file, and make it and its pages durable. Raises StorageError, or
+        DamagedError if the node must stop."""
+        order = self.order
+        write_snapshot(disk, order.name, order.index, order.term, self.membership_index,
+                       self.membership, order.digest, order.cluster_id, self.pieces, self.pages)
+        made = SnapshotFile.open(disk, order.name)
+        try:
+            made.verify_checksum()
+        finally:
+            made.close()
+        if made.pages:
+            sync_pages(disk, {place.file for place in made.pages})
+
+
+def sync_pages(disk: Disk, numbers: set[int]) -> None:
+    """Sync these page files and their names. After a failed sync the system may have dropped the
+    pages, although a second sync would succeed. So the node stops, and replays its log."""
+    handles = []
+    try:
+        for number in sorted(numbers):
+            handles.append(disk.open(file_name(number), make=False))  # to close
+        try:
+            for handle in handles:
+                disk.sync(handle)
+            disk.sync_directory()
+        except StorageError as error:
+            raise DamagedError(f"{error}; this node is stopping: fix the disk, then restart the "
+                               "node") from error
+    finally:
+        for handle in handles:
+            disk.close(handle)

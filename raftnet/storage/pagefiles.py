@@ -1,0 +1,292 @@
+"""PageFiles: the files in the data directory that hold paged message bodies (files.md, Page files).
+
+Pages are only appended, and never synced here: the process that makes a snapshot syncs the files
+first, and the log protects every newer page. Linux frees a page by punching a hole. Other systems
+free a file when its last page is dead.
+
+A page is dead when nothing refers to its Extent. It is freed when also no pinned snapshot was
+ordered during its life. Lives and pins are compared by a counter, the epoch.
+
+Only the background thread writes and frees space. Any thread may read.
+"""
+
+import contextlib
+import threading
+from collections import deque
+from collections.abc import Callable, Collection, Iterable, Iterator
+from dataclasses import dataclass, field
+from functools import partial
+from zlib import crc32
+
+from raftnet.errors import DiskFullError, StorageError
+from raftnet.storage.disk import Disk
+from raftnet.storage.pagetable import (
+    SUSPECT_NAME,
+    Place,
+    file_name,
+    file_number,
+    open_file,
+    verified,
+)
+from raftnet.storage.pagethread import PageThread
+from raftnet.storage.snapshot import MADE_PREFIX
+
+_Life = tuple[int, int, int, int, int]      # file, offset, size, first epoch, last epoch
+
+
+@dataclass(slots=True)
+class _Lives:
+    """What extents share with their PageFiles."""
+
+    epoch: int = 0
+    ended: deque[_Life] = field(default_factory=deque)
+
+
+@dataclass(slots=True)
+class _File:
+    number: int
+    name: str           # "" if it is temporary
+    handle: int
+    size: int = 0
+    pages: int = 0      # that are not freed yet
+
+
+class Extent:
+    """The place of one page, which is dead once the last reference to this object is gone."""
+
+    __slots__ = ("_born", "_lives", "place", "size")
+
+    def __init__(self, place: Place, lives: _Lives) -> None:
+        self.place, self.size, self._lives, self._born = place, place.size, lives, lives.epoch
+
+    def __del__(self) -> None:
+        self._lives.ended.append((*self.place[:3], self._born, self._lives.epoch))
+
+
+class PageFiles:
+    """The page files of one process. With `is_temporary`, new files have no name, and the caller
+    does the background work at once. Otherwise a thread starts with the first such work."""
+
+    BLOCK_BYTES = 4_096     # each page takes whole blocks, so that it can be freed alone
+    # A file takes no more pages from this size on. The size doubles with each older file, so that
+    # even a backlog of terabytes fits into the descriptors that a node reserves.
+    FILE_BYTES = 256 << 20
+
+    def __init__(self, disk: Disk, is_temporary: bool = False) -> None:
+        self.live_bytes = 0                 # of the pages that are not known to be dead
+        self._disk = disk
+        self._is_temporary = is_temporary
+        self._is_kept = self._is_forked = False
+        self._files: dict[int, _File] = {}
+        self._last: _File | None = None     # takes new pages
+        self._naming = threading.Lock()     # held while a file loses its name
+        self._lives = _Lives()
+        self._indexes: dict[int, int] = {}  # of the pinned snapshots, by epoch
+        self._pins: set[int] = set()        # those epochs, until the background releases them
+        self._pinned: list[_Life] = []      # dead, but not freed
+        self._thread: PageThread | None = None
+
+    # --- the start
+
+    def adopt(self, index: int, places: list[Place]) -> list[Extent]:
+        """Pin the snapshot at this index, and return the extents for its table. Call this first."""
+        for place in places:
+            if place.file not in self._files:
+                self._add(_File(place.file, file_name(place.file),
+                                open_file(self._disk, place.file)))
+            self._files[place.file].pages += 1
+            self.live_bytes += place.size
+        with self.pinning(index):
+            return [Extent(place, self._lives) for place in places]
+
+    def sweep(self, places: list[Place]) -> None:
+        """Free everything except the adopted pages. Replaying the log writes newer pages again."""
+        disk = self._disk
+        for name in disk.list():
+            if file_number(name) not in (0, *self._files):
+                disk.remove(name)
+        for place in sorted(places):
+            self._last = file = self._files[place.file]
+            if place.offset > file.size:
+                disk.punch_hole(file.handle, file.size, place.offset - file.size)
+            file.size = place.offset + self._whole_blocks(place.size)
+        for file in self._files.values():
+            if disk.size(file.handle) > file.size:
+                disk.truncate(file.handle, file.size)
+
+    # --- pages
+
+    def write(self, pieces: list[bytes | bytearray]) -> list[Extent]:
+        """Write all pieces, and return their extents. Raises StorageError or DiskFullError."""
+        if not pieces:
+            return []
+        file = self._last
+        if file is None or file.size >= self.FILE_BYTES << len(self._files) - 1:
+            file = self._last = self._create()
+        try:
+            self._disk.write_at(file.handle, file.size, b"".join(
+                piece.ljust(self._whole_blocks(len(piece)), b"\0") for piece in pieces))
+        except StorageError:
+            with contextlib.suppress(StorageError):
+                self._disk.truncate(file.handle, file.size)
+            raise
+        extents = []
+        for piece in pieces:
+            extents.append(Extent(Place(file.number, file.size, len(piece), crc32(piece)),
+                                  self._lives))
+            file.size += self._whole_blocks(len(piece))
+            self.live_bytes += len(piece)
+        file.pages += len(pieces)
+        return extents
+
+    def _create(self) -> _File:
+        number = max(self._files, default=0) + 1
+        if self._is_temporary:
+            file = _File(number, "", self._disk.open_temporary())
+        else:
+            name = ("" if self._is_kept else MADE_PREFIX) + file_name(number)
+            file = _File(number, name, self._disk.open(name))
+        self._add(file)
+        return file
+
+    def _add(self, file: _File) -> None:
+        self._files[file.number] = file
+        self._disk.punch_hole(file.handle, 0, 0)    # loads a library while descriptors are left
+
+    def _whole_blocks(self, size: int) -> int:
+        return size + -size % self.BLOCK_BYTES
+
+    def read(self, extent: Extent) -> bytes:
+        """Return the piece that was written there. Raises StorageError."""
+        return self.read_place(extent.place)
+
+    def read_place(self, place: Place) -> bytes:
+        """Return a page that is alive or pinned. After an error, the node must stop."""
+        disk, file = self._disk, self._files[place.file]
+        try:
+            return verified(disk.read_at(file.handle, place.offset, place.size), place,
+                            disk.path(file.name))
+        except StorageError as error:
+            with contextlib.suppress(StorageError):     # else the next failed read tries again
+                if file.name:
+                    disk.close(disk.open(SUSPECT_NAME))
+            raise StorageError(f"{error}; check the disk, then restart the node, which recovers "
+                               "the data from its log or from the other members") from error
+
+    def prefetch(self, extents: list[Extent]) -> None:
+        """Have the system load these extents into its cache. A later `read` reports any error."""
+        for extent in extents:
+            number, offset, size, _ = extent.place
+            self._disk.prefetch(self._files[number].handle, offset, size)
+
+    # --- snapshots
+
+    def keep(self) -> bool:
+        """Give the files their lasting names, and return whether all have them. Until then they
+        have names that every release removes at its start, so a rollback leaves none behind."""
+        self._is_kept = True
+        files = [file for file in list(self._files.values()) if not file_number(file.name)]
+        if files:
+            self.run(partial(self._rename, files))
+        return not files
+
+    def _rename(self, files: list[_File]) -> None:
+        for file in files:
+            if self._files.get(file.number) is file and not file_number(file.name):
+                with self._naming, contextlib.suppress(DiskFullError):
+                    self._disk.rename(file.name, file_name(file.number))
+                    file.name = file_name(file.number)
+
+    @contextlib.contextmanager
+    def pinning(self, index: int) -> Iterator[None]:
+        """Pin every page that is alive within this block, for the snapshot at this index."""
+        lives = self._lives
+        lives.epoch += 1
+        self._indexes[lives.epoch] = index
+        self._pins.add(lives.epoch)
+        yield
+        lives.epoch += 1
+
+    def release_except(self, indexes: Collection[int]) -> None:
+        """Release the pins of all other snapshots. Raises any error of the background."""
+        if self._thread is not None:
+            self._thread.raise_error()
+        for epoch in [epoch for epoch, index in self._indexes.items() if index not in indexes]:
+            del self._indexes[epoch]
+            if self._files:
+                self.run(partial(self._release, epoch))
+            else:
+                self._pins.remove(epoch)
+
+    def _release(self, epoch: int) -> None:
+        self._pins.remove(epoch)
+        pinned, self._pinned = self._pinned, []
+        self._free(pinned)
+
+    def free_dead(self) -> bool:
+        """Free the pages that died and are not pinned. Returns whether there are files left."""
+        ended = self._lives.ended
+        lives = [ended.popleft() for _ in range(len(ended))]
+        self.live_bytes -= sum(life[2] for life in lives)
+        self._free(lives)
+        return bool(self._files)
+
+    def _free(self, lives: Iterable[_Life]) -> None:
+        pins = list(self._pins)     # after these pages died, so no later pin includes them
+        holes: list[list[int]] = []
+        for life in sorted(lives):
+            number, offset, size, first, last = life
+            if any(first <= pin <= last for pin in pins):
+                self._pinned.append(life)
+                continue
+            self._files[number].pages -= 1
+            if not holes or holes[-1][::2] != [number, offset]:
+                holes.append([number, offset, offset])
+            holes[-1][2] += self._whole_blocks(size)
+        for file in [file for file in self._files.values() if not file.pages]:
+            self._remove(file)
+        for number, start, end in holes:
+            if number in self._files:
+                self._disk.punch_hole(self._files[number].handle, start, end - start)
+
+    def _remove(self, file: _File) -> None:
+        if file is self._last:
+            self._last = None
+        with self._naming:
+            del self._files[file.number]
+            if file.name:
+                self._disk.remove(file.name)
+            self._disk.close(file.handle)
+
+    def missing(self) -> list[str]:
+        """Return the names that no longer refer to these files. Any thread may call this."""
+        with self._naming:
+            return [file.name for file in list(self._files.values())
+                    if not self._disk.is_named(file.handle, file.name)]
+
+    def forked(self) -> list[int]:
+        """Prepare a forked child, which has no thread, and return the descriptors that it needs."""
+        self._is_forked = True
+        return [file.handle for file in self._files.values()]
+
+    # --- the background
+
+    def run(self, work: Callable[[], object]) -> None:
+        """Do this in the background, after all earlier work."""
+        if self._is_forked:         # it only reads, and must not free the node's pages
+            work()
+        elif self._is_temporary:
+            work()
+            self.free_dead()
+        else:
+            self._thread = self._thread or PageThread(self.free_dead)
+            self._thread.run(work)
+
+    def wait(self) -> None:
+        """Return when all background work is done."""
+        if self._thread is not None:
+            self._thread.wait()
+
+    def stop(self, timeout_s: float | None = None) -> bool:
+        """End the thread, so that the disk can close the files. Returns whether it ended."""
+        return self._thread is None or self._thread.stop(timeout_s)

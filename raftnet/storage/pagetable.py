@@ -1,0 +1,79 @@
+"""The page table, with which a snapshot refers to page files (files.md, Page table).
+
+A row says where one page is, and has its CRC-32. From the rows alone, `extend_checksum` computes
+the checksums of a file that contains the pages, so making a snapshot reads no page.
+"""
+
+import functools
+import re
+import struct
+from typing import TYPE_CHECKING, NamedTuple
+from zlib import crc32
+
+from raftnet.errors import CorruptFileError, DamagedError
+
+if TYPE_CHECKING:
+    from raftnet.storage.disk import Disk
+
+SUSPECT_NAME = "pages-suspect"      # an empty file: the next start verifies every page
+ROW = struct.Struct(">IQII")
+_NAME = re.compile(r"pages-([1-9][0-9]*)")
+_POLYNOMIAL, _ONE = 0xEDB88320, 1 << 31     # of CRC-32, whose bits are in reverse order
+_STEP_BYTES = 1_024
+
+
+class Place(NamedTuple):
+    """One row of the table."""
+
+    file: int
+    offset: int
+    size: int
+    checksum: int
+
+
+def file_name(number: int) -> str:
+    """Return the name of a page file."""
+    return f"pages-{number}"
+
+
+def file_number(name: str) -> int:
+    """Return the number of a page file, or 0 for any other name."""
+    return int(found[1]) if (found := _NAME.fullmatch(name)) else 0
+
+
+def open_file(disk: "Disk", number: int) -> int:
+    """Open a page file that a snapshot refers to. Raises DamagedError if it is missing."""
+    name = file_name(number)
+    if not disk.exists(name):
+        raise DamagedError(f"{disk.path(name)}: the file is missing, but the snapshot needs it")
+    return disk.open(name, make=False)
+
+
+def verified(data: bytes, place: Place, path: str) -> bytes:
+    """Return the bytes that were read from this place. Raises CorruptFileError."""
+    if len(data) != place.size or crc32(data) != place.checksum:
+        raise CorruptFileError(path, place.offset, "the page's checksum does not match")
+    return data
+
+
+def extend_checksum(checksum: int, place: Place) -> int:
+    """Return `crc32(page, checksum)` without reading the page."""
+    steps, rest = divmod(place.size, _STEP_BYTES)
+    checksum, factor, product = _shift(checksum, rest), _factor(steps), 0
+    while checksum:         # multiplies the two polynomials
+        if checksum & _ONE:
+            product ^= factor
+        checksum = checksum << 1 & 0xFFFFFFFF
+        factor = factor >> 1 ^ _POLYNOMIAL if factor & 1 else factor >> 1
+    return product ^ place.checksum
+
+
+def _shift(checksum: int, count: int) -> int:
+    """Return what `checksum` contributes to a CRC-32 after `count` more bytes."""
+    zeros = bytes(count)
+    return crc32(zeros, checksum) ^ crc32(zeros)
+
+
+@functools.cache
+def _factor(steps: int) -> int:
+    return _shift(_ONE, steps * _STEP_BYTES)
