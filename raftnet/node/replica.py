@@ -416,10 +416,10 @@ class Replica:
         raft.news = False
         self.leadership.follow_role()   # behind what a removed leader has to answer still
         if raft.received is not None:
-            self.snapshots.received(raft.received)
+            self.snapshots.receiver.received(raft.received)
             raft.received = None
         if raft.doubted is not None:
-            self.snapshots.doubted(raft.doubted)
+            self.snapshots.receiver.doubted(raft.doubted)
             raft.doubted = None
         reads, raft.reads_done = raft.reads_done, []
         for token, index in reads:

@@ -184,7 +184,7 @@ class TestBeside(ReplicaCase):
         self.much(node)
         machine, snapshots = node.state.machine, node.replica.snapshots
         meta = mock.Mock()
-        snapshots._built = meta, Machine(self.nodes.config.machine, self.nodes.config.wire)
+        snapshots.receiver._built = meta, Machine(self.nodes.config.machine, self.nodes.config.wire)
         node.replica.gateway.close("")
         node.replica.applier.reset(snapshots.installed(meta))
         self.assertFalse(snapshots.is_busy)

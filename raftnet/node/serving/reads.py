@@ -406,6 +406,8 @@ class Reads:
         if raft is None:
             return state.why_not_serving()[1]
         notes = []
+        if self._snapshots.replay.failure:
+            notes.append(self._snapshots.replay.failure)
         if self._snapshots.making:
             notes.append(f"taking a snapshot up to entry {self._snapshots.making}")
         incoming = self._incoming()

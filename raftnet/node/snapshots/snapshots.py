@@ -1,45 +1,39 @@
 """Snapshots of one node: making them, cutting the log behind them, giving and receiving them.
 
 A forked copy of the node writes a snapshot (capture.py). If the copy dies, a new process makes the
-snapshot from the files (rebuild.py). Now and then such a process also checks that the files lead to
-this node's digest. The pages of a snapshot are pinned from its order until its file is closed.
+snapshot from the files (rebuild.py). An order without a name only checks the files. The pages of a
+snapshot are pinned from its order until its file is closed.
 
 The log is cut only behind a durable snapshot. It keeps a tail for followers that are merely slow,
-and is not cut while one of them installs, up to a bound. A received snapshot is built into a second
-machine in slices, and takes the first one's place at once. Slices are counted in bytes: there is no
-clock here.
+and is not cut while one of them installs (receiving.py), up to a bound.
 
-What leader and follower say to each other is in raft/install.py. footprint.py decides on the
-snapshots that shrink the files, and backlog.py on those that save new pages.
+Besides the size of the log, three parts ask for snapshots: footprint.py to shrink the files,
+backlog.py to save new pages, and replay.py to keep the next start short.
 """
 
-from collections import deque
-from collections.abc import Iterator
 from contextlib import nullcontext
-from itertools import chain
 
-from raftnet.errors import CorruptFileError, ErrorCode, MalformedError
-from raftnet.machine.dismantle import dismantle
+from raftnet.errors import ErrorCode
 from raftnet.machine.machine import Machine
-from raftnet.machine.snapshot.state import StateLoader, encode_state
+from raftnet.machine.snapshot.state import encode_state
 from raftnet.node.logs.actionlog import ERROR, WARNING
 from raftnet.node.serving.gateway import Gateway
 from raftnet.node.snapshots.backlog import Backlog
 from raftnet.node.snapshots.capture import Capture
 from raftnet.node.snapshots.footprint import Footprint
-from raftnet.node.snapshots.rebuild import SnapshotOrder, check_machine
+from raftnet.node.snapshots.rebuild import SnapshotOrder
+from raftnet.node.snapshots.receiving import Receiver
+from raftnet.node.snapshots.replay import Replay
 from raftnet.node.state import NodeState
-from raftnet.raft.types import Compaction, Job, Snapshot, SnapshotId, SnapshotMeta
+from raftnet.raft.types import Compaction, Job, Snapshot, SnapshotMeta
 from raftnet.storage.records import HEADER_BYTES
-from raftnet.storage.snapshot import MADE_PREFIX, RECEIVED_NAME, SnapshotFile
+from raftnet.storage.snapshot import MADE_PREFIX, SnapshotFile
 from raftnet.wire.frames import Kind
 from raftnet.wire.snapshots import (
     PART_BYTES_MAX, Part, Taken, encode_snapshot_part, encode_snapshot_taken)
 
 _BEHIND_ENTRIES_MAX = 1_000     # of what is committed: as many as a turn applies out of the file
 _BEHIND_BYTES_MAX = 32 << 20    # the same in bytes, because entries may be large
-_COMMAND_BYTES = 128            # a large --snapshot-after allows one command for so many bytes
-_FIRST_CHECK_PARTS = 10         # the first check comes after one part in so many of the interval
 _FULL = "this node's disk is full: free up disk space"
 
 
@@ -60,12 +54,10 @@ class Snapshots:
         self._kept.clear()
         self._used_ms: dict[int, int] = {}          # by index: when it was last offered or read
         self.footprint = Footprint(self._state)
+        self.receiver = Receiver(self._state)
+        self.replay = Replay(self._state, 0)
         self._backlog = Backlog(self._state)
         self.needs_machine = False                  # one is due, but the machine is lent
-        self._commands = 0                          # as counted when the last one was ordered
-        self._has_many_commands = False
-        self._check_ms = self._config.check_ms // _FIRST_CHECK_PARTS    # the next check: not before
-        self._checked_index = 0                     # of the last snapshot known to load
         self._replayed_index = 0                    # of the snapshot that the order's process loads
         self._is_forked = False                     # whether a copy of this node makes the order
         self._number = 0                            # of those made in this life
@@ -77,16 +69,12 @@ class Snapshots:
         self._log_base_index = 0                    # of the log file, as last seen
         self._askers: list[tuple[object, int, int]] = []    # (client, request id, from this index)
         self._current: SnapshotFile | None = None
-        self._building: Iterator[int] | None = None
-        self._built: tuple[SnapshotMeta, Machine] | None = None
-        self._verifying: Iterator[int] | None = None
-        self._replaced: Iterator[None] | None = None    # a machine that is given back in slices
 
     def begin(self) -> None:
         """The node runs, with what its directory holds."""
         self._current = self._state.store.snapshot
         self._log_base_index = self._state.store.log_base_index
-        self._checked_index, self._commands = self.index, self._count_commands()
+        self.replay = Replay(self._state, self.index)
         if self._current is not None:
             self._backlog.saved(self._current.meta.size - self._current.file_bytes)
 
@@ -123,7 +111,7 @@ class Snapshots:
             self._let_go()
         if state.disk_full and self._askers and self._order is None:
             self._refuse_askers(ErrorCode.DISK_FULL, _FULL)
-        self._go_on()
+        self.receiver.go_on()
         is_due = self._order is None and self._is_due()
         self.needs_machine = is_due and state.machine.is_lent
         if is_due and not self.needs_machine:
@@ -133,24 +121,15 @@ class Snapshots:
 
     def look(self) -> None:
         """Compare the files with the state and the free space; call this about twice a second."""
-        state, config = self._state, self._config
+        state = self._state
         self._release_pages()
         self._backlog.update(self._current)
         self.footprint.update(self.is_idle, self._backlog.paged_bytes)
-        self._has_many_commands = (
-            self._count_commands() - self._commands
-            > max(config.commands_max, config.log_bytes_min // _COMMAND_BYTES)
-            and state.store.bytes_behind(self.index) > self._file_bytes)
-        if (state.now_ms >= self._check_ms and self.index > self._checked_index and self.is_idle
+        self.replay.update(self.index, self._file_bytes)
+        if (self.is_idle and self.replay.needs_check(self.index)
                 and not (state.machine.is_lent or state.disk_full)):
-            self._check_ms, self._checked_index = state.now_ms + config.check_ms, self.index
             self._begin_order("")
             state.due_ms = 0
-
-    def _count_commands(self) -> int:
-        """Return a number that grows with each write of a key, each message and each lease."""
-        executor = self._state.machine.executor
-        return executor.kv.version + executor.next_message_id + executor.leases.next_delivery
 
     def _release_pages(self) -> None:
         state = self._state
@@ -165,7 +144,7 @@ class Snapshots:
     def _is_due(self) -> bool:
         state = self._state
         is_wanted = (self.footprint.wants_snapshot or self._backlog.wants_snapshot
-                     or self._has_many_commands)
+                     or self.replay.wants_snapshot)
         if not (self._askers or is_wanted) and state.store.log_bytes <= self._trigger_bytes:
             return False        # nearly always
         applied = state.machine.applied_index
@@ -206,7 +185,7 @@ class Snapshots:
         self._number += 1
         order = self._begin_order(f"{MADE_PREFIX}{state.store.start_count}-{self._number}")
         self._ordered = self._is_forked = True
-        self._commands, self._has_many_commands = self._count_commands(), False
+        self.replay.ordered()
         self.footprint.ordered(order.index)
         self._backlog.saved(self._backlog.paged_bytes)
         state.actions.say("snapshot", "taking a snapshot up to entry %d; the log has %d bytes",
@@ -252,8 +231,7 @@ class Snapshots:
             return
         if not order.name:
             self._order = None
-            self._state.actions.say("snapshot check", "the snapshot and the log produce this "
-                                    "node's state at entry %d", order.index)
+            self.replay.checked(self._replayed_index, "")
             return
         made = SnapshotFile.open(self._state.store.disk, order.name)
         self._made = made.meta
@@ -269,9 +247,8 @@ class Snapshots:
         if not self.is_current(order):
             return
         if not order.name:
-            self._order, self._checked_index = None, 0
-            state.actions.say("snapshot check", "could not check the snapshot: %s", reason,
-                              level=ERROR)
+            self._order = None
+            self.replay.checked(self._replayed_index, reason)
             return
         if state.store.disk.exists(order.name):
             state.store.disk.remove(order.name)     # a part of it: it takes up space
@@ -465,91 +442,10 @@ class Snapshots:
     @property
     def is_busy(self) -> bool:
         """Whether slices wait to be worked on: the next turn should follow at once."""
-        return (self._building is not None or self._replaced is not None
-                or self._verifying is not None)
-
-    def doubted(self, identity: SnapshotId) -> None:
-        """A follower says that what it received is not that snapshot: is this node's file whole?"""
-        if (self._verifying is None and self._current is not None
-                and self._current.meta.identity == identity):
-            self._state.actions.say("install", "a follower rejected the snapshot up to entry %d: "
-                                    "verifying this node's copy", identity.index, level=WARNING)
-            self._verifying = self._verify(self._current)
-
-    def _verify(self, file: SnapshotFile) -> Iterator[int]:
-        """Gives the bytes of each piece. Raises CorruptFileError: the node ends, and heals at its
-        next start."""
-        pages = self._state.pages
-        for piece in chain(file.pieces(), (pages.read_place(place) for place in file.pages)):
-            yield len(piece)
-            if file.closed:
-                return
-        self._state.actions.say("install", "this node's snapshot up to entry %d is intact",
-                                file.meta.index)
-
-    def received(self, identity: SnapshotId) -> None:
-        """All bytes of it are here: build it, slice by slice."""
-        self._building = self._build(identity)
-
-    def _go_on(self) -> None:
-        if self._replaced is not None and next(self._replaced, True):
-            self._replaced = None
-        self._building = self._slice(self._building)
-        self._verifying = self._slice(self._verifying)
-
-    def _slice(self, work: Iterator[int] | None) -> Iterator[int] | None:
-        """Go on with it for a slice; None where nothing is left."""
-        if work is None:
-            return None
-        left = self._config.slice_bytes
-        for size in work:
-            left -= size
-            if left <= 0:
-                return work
-        return None
-
-    def _build(self, identity: SnapshotId) -> Iterator[int]:
-        """Gives the bytes of each piece that was done."""
-        state = self._state
-        loader = StateLoader(state.config.machine, state.config.wire, state.new_pager())
-        file = None
-        try:
-            file = SnapshotFile.open(state.store.disk, RECEIVED_NAME)
-            meta = file.meta
-            if meta.identity != identity or file.cluster_id != state.cluster_id:
-                raise MalformedError("it is not the snapshot that the leader announced")
-            state.check_state_version(meta.membership)
-            if state.stop_reason:
-                return
-            for piece in file.pieces():
-                if not state.raft.wants_snapshot(identity):
-                    return
-                loader.feed(piece)
-                yield len(piece)
-            machine = loader.finish()
-            check_machine(machine, file)
-        except (CorruptFileError, MalformedError) as error:
-            state.actions.say("install", "rejected the received snapshot: %s", error, level=WARNING)
-            state.raft.snapshot_refused(identity)
-            return
-        finally:
-            if file is not None:
-                file.close()
-        self._built = meta, machine
-        if not state.raft.snapshot_received(meta):
-            self._built = None
+        return self.receiver.is_busy
 
     def installed(self, meta: SnapshotMeta) -> Machine:
         """The core begins at it: the machine that was built, in the place of the one before."""
-        assert self._built is not None and self._built[0] == meta
-        machine, self._built = self._built[1], None
         self.footprint.installed()
         self._backlog.saved(0)
-        self._checked_index = meta.index
-        before, background = self._state.machine, self._state.background
-        replaced = dismantle(before, self._config.slice_messages)
-        if not before.is_lent:
-            self._replaced = replaced
-        else:       # the background uses it still
-            background.run(lambda: deque(replaced, maxlen=0))
-        return machine
+        return self.receiver.take_machine(meta)

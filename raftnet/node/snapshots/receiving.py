@@ -1,0 +1,123 @@
+"""Receiver: loads the leader's snapshot into a second machine, which then replaces the first.
+
+The work is done in slices, which are counted in bytes: there is no clock here. What leader and
+follower say to each other is in raft/install.py.
+"""
+
+from collections import deque
+from collections.abc import Iterator
+from itertools import chain
+
+from raftnet.errors import CorruptFileError, MalformedError
+from raftnet.machine.dismantle import dismantle
+from raftnet.machine.machine import Machine
+from raftnet.machine.snapshot.state import StateLoader
+from raftnet.node.logs.actionlog import WARNING
+from raftnet.node.snapshots.rebuild import check_machine
+from raftnet.node.state import NodeState
+from raftnet.raft.types import SnapshotId, SnapshotMeta
+from raftnet.storage.snapshot import RECEIVED_NAME, SnapshotFile
+
+
+class Receiver:
+    """Both ends of a snapshot that has arrived: the follower loads it, and the leader verifies its
+    own copy if the follower rejects it."""
+
+    def __init__(self, state: NodeState) -> None:
+        self._state = state
+        self._config = state.config.snapshot
+        self._building: Iterator[int] | None = None
+        self._built: tuple[SnapshotMeta, Machine] | None = None
+        self._verifying: Iterator[int] | None = None
+        self._replaced: Iterator[None] | None = None    # a machine that is given back in slices
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether slices wait to be worked on: the next turn should follow at once."""
+        return (self._building is not None or self._replaced is not None
+                or self._verifying is not None)
+
+    def doubted(self, identity: SnapshotId) -> None:
+        """A follower says that what it received is not that snapshot: is this node's file whole?"""
+        current = self._state.store.snapshot
+        if self._verifying is None and current is not None and current.meta.identity == identity:
+            self._state.actions.say("install", "a follower rejected the snapshot up to entry %d: "
+                                    "verifying this node's copy", identity.index, level=WARNING)
+            self._verifying = self._verify(current)
+
+    def _verify(self, file: SnapshotFile) -> Iterator[int]:
+        """Gives the bytes of each piece. Raises StorageError: the node ends, and heals at its
+        next start."""
+        pages = self._state.pages
+        for piece in chain(file.pieces(), map(pages.read_place, file.pages) if pages else ()):
+            yield len(piece)
+            if file.closed:
+                return
+        self._state.actions.say("install", "this node's snapshot up to entry %d is intact",
+                                file.meta.index)
+
+    def received(self, identity: SnapshotId) -> None:
+        """All bytes of it are here: build it, slice by slice."""
+        self._building = self._build(identity)
+
+    def go_on(self) -> None:
+        """Do one slice of each kind of work."""
+        if self._replaced is not None and next(self._replaced, True):
+            self._replaced = None
+        self._building = self._slice(self._building)
+        self._verifying = self._slice(self._verifying)
+
+    def _slice(self, work: Iterator[int] | None) -> Iterator[int] | None:
+        """Go on with it for a slice; None where nothing is left."""
+        if work is None:
+            return None
+        left = self._config.slice_bytes
+        for size in work:
+            left -= size
+            if left <= 0:
+                return work
+        return None
+
+    def _build(self, identity: SnapshotId) -> Iterator[int]:
+        """Gives the bytes of each piece that was done."""
+        state, raft = self._state, self._state.raft
+        assert raft is not None
+        loader = StateLoader(state.config.machine, state.config.wire, state.new_pager())
+        file = None
+        try:
+            file = SnapshotFile.open(state.store.disk, RECEIVED_NAME)
+            meta = file.meta
+            if meta.identity != identity or file.cluster_id != state.cluster_id:
+                raise MalformedError("it is not the snapshot that the leader announced")
+            state.check_state_version(meta.membership)
+            if state.stop_reason:
+                return
+            for piece in file.pieces():
+                if not raft.wants_snapshot(identity):
+                    return
+                loader.feed(piece)
+                yield len(piece)
+            machine = loader.finish()
+            check_machine(machine, file)
+        except (CorruptFileError, MalformedError) as error:
+            state.actions.say("install", "rejected the received snapshot: %s", error, level=WARNING)
+            raft.snapshot_refused(identity)
+            return
+        finally:
+            if file is not None:
+                file.close()
+        self._built = meta, machine
+        if not raft.snapshot_received(meta):
+            self._built = None
+
+    def take_machine(self, meta: SnapshotMeta) -> Machine:
+        """Return the machine that was built, and begin to free the current one."""
+        assert self._built is not None and self._built[0] == meta
+        machine, self._built = self._built[1], None
+        before, background = self._state.machine, self._state.background
+        replaced = dismantle(before, self._config.slice_messages)
+        if not before.is_lent:
+            self._replaced = replaced
+        else:       # the background uses it still
+            background.run(lambda: deque(replaced, maxlen=0))
+        return machine
