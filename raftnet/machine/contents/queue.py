@@ -340,15 +340,15 @@ class Queue(Level):
             level.special.add_rising(items)
         self.update_ordinary()
 
-    def put_expiring(self, rows: Rows, priority: int) -> None:
-        """Add new messages that have only a time to live, in the compact form."""
+    def put_expiring(self, rows: Rows, priority: int, size: int = 0) -> None:
+        """Add new compact messages (expiring.py). `size` is the total of their bytes, if known."""
         level = self.level(priority) if priority else self
         if type(level.special) is not ExpiringSet:
             level.special = ExpiringSet(priority, level.special)
         if self.expiries is None:
             self.expiries = Deadlines()
         level.special.extend(rows, self.expiries)
-        self.size_bytes += sum(map(len, rows[1]))
+        self.size_bytes += size or sum(map(len, rows[1]))
         self.ordinary = False
 
     def undo_put_expiring(self, places: range) -> None:

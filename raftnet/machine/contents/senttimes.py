@@ -9,7 +9,7 @@ straight lines of machine.py and executor.py add times themselves.
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
-from itertools import islice
+from itertools import islice, repeat
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -74,16 +74,14 @@ def runs(times: "Times", held: Sequence[int]) -> Iterator[tuple[int, int]]:
     count = ms = 0
     places = iter(held)
     while some := list(islice(places, _PLACES_AT_ONCE)):
-        at = 0
-        while at < len(some):
-            behind = 2 * _position(times, some[at]) + 2
-            if times[behind - 1] != ms and count:
-                yield count, ms
-                count = 0
-            ms = times[behind - 1]
-            end = bisect_left(some, times[behind] if behind < len(times) else _BEHIND_ALL, at)
-            count += end - at
-            at = end
+        at, first, last = 0, 2 * _position(times, some[0]), 2 * _position(times, some[-1])
+        ends = [*map(bisect_left, repeat(some), times[first + 2:last + 2:2]), len(some)]
+        for end, when in zip(ends, times[first + 1:last + 2:2], strict=True):
+            if end > at:
+                if when != ms and count:
+                    yield count, ms
+                    count = 0
+                count, ms, at = count + end - at, when, end
     if count:
         yield count, ms
 

@@ -5,7 +5,7 @@ Rules: as in sections.py.
 """
 
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from raftnet.errors import MalformedError
 from raftnet.machine.contents.dedup import Dedup
@@ -34,7 +34,13 @@ _DEDUP = struct.Struct(">QQ")               # expiry, message id; dedup id
 
 def plain_of(level: Level) -> tuple[Iterator[int], Iterator[bytes]] | None:
     """Places and bytes of a level's plain messages in order; None: there are none."""
-    return (iter(level.ids), iter(level.messages)) if level.messages else None
+    return (iter(places_of(level)), iter(level.messages)) if level.messages else None
+
+
+def places_of(level: Level) -> Sequence[int]:
+    """Return `level.ids`, as a range if possible: a fork copies the memory that it touches."""
+    ids = level.ids
+    return range(ids[0], ids[-1] + 1) if ids[-1] - ids[0] == len(ids) - 1 else ids
 
 
 def check_may_hold_back(machine: MachineState) -> None:

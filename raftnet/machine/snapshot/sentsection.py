@@ -12,6 +12,7 @@ from itertools import islice
 from raftnet.errors import MalformedError
 from raftnet.machine.contents.senttimes import no_times, runs, time_of
 from raftnet.machine.machinestate import MachineState
+from raftnet.machine.snapshot.queuesections import places_of
 from raftnet.machine.snapshot.sectionitems import name_item, take, take_name
 
 RUNS_MAX = 1_000            # of an item: with more, the next one goes on
@@ -27,7 +28,7 @@ def sent_items(machine: MachineState) -> Iterator[bytes]:
             times = queue.sent if not priority else (queue.sent_above or {}).get(priority)
             if times is None or not level.ids or not time_of(times, level.ids[-1]):
                 continue
-            found = runs(times, level.ids)
+            found = runs(times, places_of(level))
             while some := list(islice(found, RUNS_MAX)):
                 counts, times = zip(*some, strict=True)
                 yield b"".join((name_item(name), _HEAD.pack(priority, len(some)),
