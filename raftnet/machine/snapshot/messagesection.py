@@ -58,11 +58,12 @@ def message_items(machine: MachineState, bodies: BodyWriter) -> Iterator[bytes]:
     def item(head: bytes, where: int, message: Message, until_ms: int = 0, delivery: int = 0,
              taken_ms: int = 0, consumer: bytes = b"") -> bytes:
         length, body = bodies.encode(message.body)
+        texts = (name_item(consumer) + name_item(message.origin) + encode_history(message.history)
+                 if consumer or message.origin or message.events else b"\0\0\0")
         return b"".join((
             head, _MESSAGE.pack(where, message.place, message.id, message.priority,
                                 message.deliveries, message.expires_ms, until_ms, delivery,
-                                taken_ms),
-            name_item(consumer), name_item(message.origin), encode_history(message.history),
+                                taken_ms), texts,
             _U32.pack(length), body, _SENT.pack(message.sent_ms) if version >= SENT_SINCE else b"",
             b"" if version < JOBS_SINCE else b"\1" + message.tags if message.tags else b"\0"))
 
