@@ -1,9 +1,9 @@
 """Settling: sends the endings of finished jobs to the cluster, and logs each job.
 
-An ending is sent without waiting for the replies to earlier ones. Jobs that end in the same way at
-about the same time (gathering.py) share one request, and an acknowledgement also leases the
-messages that replace its jobs. If a request with several results is refused, each is sent alone. A
-result that cannot be stored fails its job, which is not repeated.
+Jobs that end in the same way at about the same time share one request. Only the acknowledgement of
+a quick job waits for that, and only briefly (gathering.py, pacing.py). An acknowledgement also
+leases the messages that replace its jobs. If a request with several results is refused, each is
+sent alone. A result that cannot be stored fails its job, which is not repeated.
 
 Requests of different lanes never share a batch or wait for each other. An acknowledgement's lane is
 its shard, and its request does not follow a move, which could lead to a shard that is down. After
@@ -26,6 +26,7 @@ from raftnet.client.workers.combined import Combined
 from raftnet.client.workers.gathering import Gathering
 from raftnet.client.workers.intake import Intake, Replacement, Spawn
 from raftnet.client.workers.log import PoolLog
+from raftnet.client.workers.pacing import Pacing
 from raftnet.client.workers.process import Job
 from raftnet.config import MachineConfig
 from raftnet.errors import ErrorCode, RaftnetError, RefusedError
@@ -46,13 +47,14 @@ class Settling:
     """The jobs whose messages are not settled yet. They take up room in `intake`."""
 
     def __init__(self, cluster: Cluster, log: PoolLog, spawn: Spawn, intake: Intake,
-                 gathering: Gathering | None = None) -> None:
+                 gathering: Gathering | None = None, pacing: Pacing | None = None) -> None:
         self.completed = 0          # jobs whose messages were acknowledged
         self._cluster = cluster
         self._log = log
         self._spawn = spawn
         self._intake = intake
         self._gathering = gathering
+        self._pacing = pacing
         self._pending: dict[_Key, list[Job]] = {}
         self._unlogged: set[Job] = set()
         self._turns = defaultdict[_Lane, asyncio.Semaphore](
@@ -82,6 +84,13 @@ class Settling:
         batch.append(job)
         if self._gathering is not None:
             self._gathering.grown(len(batch), self._intake.held)
+        if self._pacing is not None:
+            self._pacing.grown(key, job.duration_s, self._missing(batch))
+
+    def _missing(self, batch: list[Job]) -> int:
+        """Return how many more jobs a batch may wait for in a prefetching pool."""
+        held = self._intake.held
+        return min(held - len(self._unlogged), held // 2 - len(batch))
 
     def abandon(self) -> None:
         """Log the jobs that are left when the pool ends."""
@@ -92,6 +101,8 @@ class Settling:
         ending, has_results, lane = key
         if self._gathering is not None and ending.verb == "ack":
             await self._gathering.wait(jobs[0].duration_s, len(jobs), self._intake.held)
+        if self._pacing is not None and ending.verb == "ack":
+            await self._pacing.wait(key, max(job.duration_s for job in jobs), self._missing(jobs))
         async with self._turns[lane]:
             if self._pending.get(key) is jobs:
                 del self._pending[key]

@@ -25,6 +25,7 @@ from raftnet.client.workers.gathering import Gathering
 from raftnet.client.workers.intake import Intake
 from raftnet.client.workers.log import PoolLog
 from raftnet.client.workers.orphans import Orphans
+from raftnet.client.workers.pacing import Pacing
 from raftnet.client.workers.process import (
     Job,
     WorkerDiedError,
@@ -90,8 +91,10 @@ class Supervisor:
         self._queues = options.queues or app_queues or ["default"]
         self._intake = Intake(cluster, self._queues, options.processes, options.lease_s,
                               options.burst, self._spawn, self._capacity, log.warn)
+        prefetches = options.prefetch > options.concurrency
         self._settling = Settling(cluster, log, self._spawn, self._intake,
-                                  Gathering() if options.prefetch <= options.concurrency else None)
+                                  None if prefetches else Gathering(),
+                                  Pacing() if prefetches else None)
 
     def stop(self, hurry: bool = False) -> None:
         """Start no more jobs. With `hurry`, do not wait for the running ones either."""
