@@ -31,6 +31,7 @@ from raftnet.machine.clients.sessions import Session
 from raftnet.machine.contents.kv import Change
 from raftnet.machine.cost import Runs
 from raftnet.machine.machinestate import SPARING_SINCE, MachineState
+from raftnet.machine.operations import kvoperations
 from raftnet.machine.operations.handlers import (CANCELLED, EMPTY, MALFORMED, OK, UNKNOWN,
                                                  handlers_of)
 from raftnet.machine.operations.internal import InternalCommands
@@ -64,6 +65,7 @@ _ONE_ACK = Struct(">BIQQ")                  # operation, number of receipts, mes
 _ONE_DONE = [(OK, queueresults.encode_outcomes_result(b"\0"))]
 _ENQUEUE_BYTE = bytes((Operation.ENQUEUE,))
 _ENQUEUE_WITH_BYTE = bytes((Operation.ENQUEUE_WITH,))
+_PUT_BYTE = bytes((Operation.KV_PUT,))
 _REQUEST_WORK = 100                         # of any, beside its commands
 _SIMPLE_WORK = 350                          # of a single simple command, all in all
 _SIMPLE = cost.SIMPLE
@@ -506,6 +508,9 @@ class Machine(MachineState):
             added = bulkenqueue.enqueue_with(executor, body, REQUEST_HEAD_BYTES, count)
             if added is not None:
                 return requests.encode_reply_results(first, added), False, None
+        elif count > 1 and body.startswith(_PUT_BYTE, _COMMAND_FROM):
+            if versions := kvoperations.put_all(executor, body, REQUEST_HEAD_BYTES, count):
+                return requests.encode_reply_numbers(first, versions), False, None
         try:
             pieces = commands.split_commands(body, REQUEST_HEAD_BYTES)
         except MalformedError as error:

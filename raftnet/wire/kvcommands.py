@@ -53,6 +53,7 @@ NO_CONDITION = Condition()
 _U32 = struct.Struct(">I")
 _U64 = struct.Struct(">Q")
 _PLAIN_PUT = struct.Struct(">QBI")      # time to live, no condition, bytes of the value
+_PUT_HEAD = struct.Struct(">IBB")       # length of the command, operation, length of the key
 _TWO_U64 = struct.Struct(">QQ")
 _PAGE = struct.Struct(">BI")            # more, count
 _NONE, _EQUALS, _VERSION = map(int, (
@@ -114,6 +115,28 @@ def decode_kv_put(command: bytes) -> tuple[bytes, int, Condition, bytes]:
     value, offset = take_counted(command, offset)
     check_end(command, offset)
     return key, ttl_ms, condition, value
+
+
+def decode_plain_puts(body: bytes, offset: int, value_bytes_max: int,
+                      ttl_ms_max: int) -> list[tuple[bytes, bytes, int]] | None:
+    """Return the (key, value, ttl_ms) of the commands from `offset`, which have their lengths.
+    Returns None unless all are valid KV_PUTs without a condition and within the limits."""
+    puts, end, put = [], len(body), int(Operation.KV_PUT)
+    head, fields = _PUT_HEAD.unpack_from, _PLAIN_PUT.unpack_from
+    head_bytes, fields_bytes = _PUT_HEAD.size, _PLAIN_PUT.size
+    try:
+        while offset < end:
+            length, operation, key_bytes = head(body, offset)
+            key_end = offset + head_bytes + key_bytes
+            ttl_ms, condition, size = fields(body, key_end)
+            offset += 4 + length
+            if (operation != put or condition or not key_bytes or size > value_bytes_max
+                    or ttl_ms > ttl_ms_max or key_end + fields_bytes + size != offset):
+                return None
+            puts.append((body[key_end - key_bytes:key_end], body[offset - size:offset], ttl_ms))
+    except struct.error:
+        return None
+    return puts if offset == end else None
 
 
 def encode_kv_delete(key: bytes, condition: Condition = NO_CONDITION) -> bytes:

@@ -39,6 +39,7 @@ _MEMBER_STATUS = struct.Struct(">QBBBQIIIHQQ")
 _U16 = struct.Struct(">H")
 _U32 = struct.Struct(">I")
 _U64 = struct.Struct(">Q")
+_NUMBER_HEAD = _RESULT.pack(1 + _U64.size, 0)       # of a result with the status OK and one u64
 UNKNOWN_AGE = 0xFFFFFFFF
 ROLES = ("follower", "candidate", "leader", "learner", "joining", "founding", "removed")
 
@@ -192,6 +193,12 @@ def encode_reply_results(first_sequence: int, results: list[tuple[int, bytes]]) 
     for status, payload in results:
         parts += (_RESULT.pack(1 + len(payload), status), payload)
     return b"".join(parts)
+
+
+def encode_reply_numbers(first_sequence: int, numbers: range) -> bytes:
+    """As `encode_reply_results`, if each result has the status OK and one u64."""
+    return _REPLY.pack(first_sequence, len(numbers), FORM_RESULTS) + _NUMBER_HEAD.join(
+        [b"", *map(_U64.pack, numbers)])
 
 
 def encode_reply_refused(first_sequence: int, count: int, code: int, text: str) -> bytes:

@@ -70,6 +70,18 @@ class ShardedDict(MutableMapping):
         for key, entry in zip(keys, entries):
             shards[hash((key,)) & mask][key] = entry
 
+    def swap_all(self, keys: Sequence, entries: list) -> list:
+        """Set the entries in order, and return the one that each has replaced, or None."""
+        shards, mask, replaced = self._shards, self._mask, []
+        for key, entry in zip(keys, entries):
+            shard = shards[hash((key,)) & mask]
+            replaced.append(shard.get(key))
+            shard[key] = entry
+        self.size = sum(map(len, shards))
+        if self.size > ONE_SHARD_MAX and not mask:
+            self._split()
+        return replaced
+
     def _split(self) -> None:
         (one,) = self._shards
         self._mask = SHARDS - 1

@@ -11,6 +11,9 @@ inverse to the journal; called in reverse order they leave everything as it was:
 names, deadlines and `changes`. Nobody may take the changes in between.
 """
 
+from collections.abc import Sequence
+from itertools import repeat
+
 from raftnet.machine.containers.deadlines import Deadlines
 from raftnet.machine.containers.shardeddict import ShardedDict
 from raftnet.machine.containers.sortedset import SortedSet
@@ -73,6 +76,24 @@ class KeyValue:
             journal.append((self._undo, key, before))
         return version
 
+    def put_all(self, keys: Sequence[bytes], values: Sequence[bytes],
+                expiries_ms: Sequence[int]) -> range:
+        """`put` each key in order, and return the versions. Only outside of an atomic list, and
+        while no key is past its expiry."""
+        versions = range(self.version + 1, self.version + 1 + len(keys))
+        items = list(map(Item, values, versions, expiries_ms))
+        replaced = self.by_key.swap_all(keys, items)
+        self.names.add_rising(sorted([key for key, old in zip(keys, replaced) if old is None]))
+        if self._deadlines.size or any(expiries_ms):
+            for key, before, item in zip(keys, replaced, items):
+                if before is not None and before.expires_ms:
+                    self._deadlines.discard((before.expires_ms, before.version, key))
+                if item.expires_ms:
+                    self._deadlines.add((item.expires_ms, item.version, key))
+        self.changes += zip(repeat(PUT), keys, versions, values)
+        self.version += len(keys)
+        return versions
+
     def delete(self, key: bytes, journal: list | None) -> int:
         """Take away a key that `find` finds; the version of that."""
         self._remove(key, self.by_key[key], DELETED, journal)
@@ -104,16 +125,9 @@ class KeyValue:
             self.changes = []
         return changes
 
-    def restore(self, key: bytes, item: Item) -> None:
-        """A key out of a snapshot. `version` is restored by the caller."""
-        assert key not in self.by_key and item.version <= self.version
-        self.by_key[key] = item
-        self.names.add(key)
-        if item.expires_ms:
-            self._deadlines.add((item.expires_ms, item.version, key))
-
     def adopt(self, keys: list[bytes], items: list[Item]) -> None:
-        """Add keys that come from another shard, in order of name, as `restore` does."""
+        """Add new keys from a snapshot or another shard, in order of name. The caller sets
+        `version` first."""
         self.by_key.add_new(keys, items)
         self.names.add_rising(keys)
         for key, item in zip(keys, items):

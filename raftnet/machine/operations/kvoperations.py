@@ -7,7 +7,7 @@ keys that a LIST passes over count against what the request may move.
 """
 
 from raftnet.machine.contents.kv import Item
-from raftnet.machine.contents.message import later
+from raftnet.machine.contents.message import U64_MAX, later
 from raftnet.machine.operations.handlers import (CONFLICT, EMPTY, LIMIT, OK, REPLY_FULL, Prepared,
                                                  Result, handles)
 from raftnet.wire import kvcommands
@@ -33,6 +33,20 @@ def holds(condition: Condition, item: Item | None) -> bool:
     if kind == _VERSION:
         return item.version == value
     return kind == _PRESENT
+
+
+def put_all(executor, body: bytes, offset: int, count: int) -> range | None:
+    """Execute the `count` commands from `offset` at once, if all are puts without a condition that
+    are certain to succeed. Returns their versions, or None if nothing was done."""
+    kv, config, now_ms = executor.kv, executor.config, executor.now_ms
+    # A put over an expired key removes it first, which takes a version.
+    if min(kv.due_ms(), U64_MAX) <= now_ms or kv.by_key.size + count > config.keys_max:
+        return None
+    puts = kvcommands.decode_plain_puts(body, offset, executor.message_bytes_max, config.ttl_ms_max)
+    if puts is None or len(puts) != count:
+        return None
+    keys, values, ttls_ms = zip(*puts)
+    return kv.put_all(keys, values, [ttl_ms and later(now_ms, ttl_ms) for ttl_ms in ttls_ms])
 
 
 class KvOperations:

@@ -9,11 +9,12 @@ from collections.abc import Iterator
 from raftnet.errors import MalformedError
 from raftnet.machine.contents.kv import Item
 from raftnet.machine.machinestate import MachineState
-from raftnet.machine.snapshot.sectionitems import name_item, take, take_counted, take_name
+from raftnet.machine.snapshot.sectionitems import take
 
 _COUNTERS = struct.Struct(">QQ")            # next delivery, version of the keys
-_KEY = struct.Struct(">QQ")                 # version, expiry; value
+_KEY = struct.Struct(">QQI")                # after the name: version, expiry, length of the value
 _U32 = struct.Struct(">I")
+_LENGTHS = [bytes((length,)) for length in range(256)]      # before a name
 
 
 # --- counters: one item
@@ -54,11 +55,11 @@ class CounterLoader:
 def key_items(machine: MachineState) -> Iterator[bytes]:
     """All keys, those included that are past their expiry and still there."""
     kv = machine.executor.kv
-    by_key = kv.by_key
-    for name in kv.names.after(b""):
-        item = by_key[name]
-        yield b"".join((name_item(name), _KEY.pack(item.version, item.expires_ms),
-                        _U32.pack(len(item.value)), item.value))
+    find, pack, join = kv.by_key.get, _KEY.pack, b"".join
+    for name in kv.names:
+        item = find(name)
+        yield join((_LENGTHS[len(name)], name,
+                    pack(item.version, item.expires_ms, len(item.value)), item.value))
 
 
 class KeyLoader:
@@ -68,17 +69,30 @@ class KeyLoader:
         self._kv = machine.executor.kv
         self._name = b""            # of the last key
 
-    def item(self, piece: bytes, offset: int, _: bool) -> int:
-        """One key; the offset behind it."""
-        kv = self._kv
-        name, offset = take_name(piece, offset)
-        version, expires_ms = take(_KEY, piece, offset)
-        value, offset = take_counted(piece, offset + _KEY.size)
-        if name <= self._name or not 1 <= version <= kv.version:
-            raise MalformedError("invalid snapshot: keys are out of order, or a key has an invalid "
-                                 "version")
-        self._name = name
-        kv.restore(name, Item(value, version, expires_ms))
+    def item(self, piece: bytes, offset: int, first: bool) -> int:
+        """Load all keys of a piece in the call for its first one, and return the offset after
+        them."""
+        if not first:
+            return offset
+        names, items, last = [], [], self._name
+        unpack, version_max = _KEY.unpack_from, self._kv.version
+        try:
+            for _ in range(_U32.unpack_from(piece, offset - _U32.size)[0]):     # the piece's count
+                name_end = offset + 1 + piece[offset]
+                name = piece[offset + 1:name_end]
+                version, expires_ms, size = unpack(piece, name_end)
+                if name <= last or not 1 <= version <= version_max:
+                    raise MalformedError("invalid snapshot: keys are out of order, or a key has an "
+                                         "invalid version")
+                offset = name_end + _KEY.size + size
+                names.append(last := name)
+                items.append(Item(piece[offset - size:offset], version, expires_ms))
+        except (IndexError, struct.error):
+            raise MalformedError("invalid snapshot: an item is truncated") from None
+        if offset > len(piece):
+            raise MalformedError("invalid snapshot: a message or a value is truncated")
+        self._name = last
+        self._kv.adopt(names, items)
         return offset
 
     def end(self) -> None:

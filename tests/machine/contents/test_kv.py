@@ -146,7 +146,7 @@ class KeyValueTest(unittest.TestCase):
     def test_restored_out_of_a_snapshot(self):
         self.kv.version = self.model.version = 9
         for key, item in ((b"a", (b"1", 4, 0)), (b"b", (b"2", 9, 50)), (b"c", (b"3", 8, 50))):
-            self.kv.restore(key, Item(*item))
+            self.kv.adopt([key], [Item(*item)])
             self.model.items[key] = item
         self.check()
         self.check_deadlines()

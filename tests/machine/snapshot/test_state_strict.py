@@ -291,7 +291,8 @@ class StrictTest(unittest.TestCase):
         self.load({S.KEYS: fine}, keys_max=3)
         self.refuse(S.KEYS, fine, keys_max=2)
         self.refuse(S.KEYS, [fine[1], fine[0]], [fine[0], fine[0]], [key(b"")], [key(version=0)],
-                    [key(version=VERSION + 1)], [key()[:-1]], [key() + b"x"])
+                    [key(version=VERSION + 1)], [key()[:-1]], [key() + b"x"],
+                    [fine[0], fine[2], fine[1]], [key()[:5]], [key(), b""])
 
     def test_older_state_has_none_of_it(self):
         machine = Machine(MachineConfig(), WireConfig())
