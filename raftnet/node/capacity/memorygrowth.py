@@ -28,6 +28,7 @@ from raftnet.machine.contents.itemmemory import (
     SPECIAL_BYTES,
     WAIT_BYTES,
 )
+from raftnet.machine.contents.message import U64_MAX
 from raftnet.machine.contents.queue import Queue
 from raftnet.machine.executor import Executor
 from raftnet.machine.paging.page import SHARED_BYTES_MIN
@@ -53,7 +54,8 @@ _RECEIPT_BYTES = 16
 _LENGTH_BYTES = 4
 _u32 = Struct(">I").unpack_from
 _options = Struct(">BQQI").unpack_from      # priority, delay, time to live, count
-_ENQUEUE, _SEND = int(Operation.ENQUEUE), int(Operation.SEND)
+_ENQUEUE, _SEND, _PUT = map(int, (Operation.ENQUEUE, Operation.SEND, Operation.KV_PUT))
+_PUT_BYTES = len(kvcommands.encode_kv_put(b"k", b"")) - _LENGTH_BYTES - 1   # beside key and value
 _ENQUEUES = select(lambda row: row.memory is Memory.ADDS)
 _EMPTY = Queue()
 _Head = tuple[bytes, int, int, int, bool, int]
@@ -68,6 +70,8 @@ class Growth:
         self._offset, self._counted = REQUEST_HEAD_BYTES, 0     # of the next command; in this turn
         self._made: set[object] = set()     # the queues and containers that are counted already
         self._acks: list[bytes] = []        # decoded only if somebody asks what is removed
+        self._puts: list[tuple[bytes, bytes, int]] = []     # likewise: their keys are looked up
+        self._takes: dict[bytes, int] = {}      # the estimate of each dequeue or lease, by command
         # Messages, their size and their extra memory, by topic, priority and being special.
         self._published: dict[tuple[bytes, int, bool], tuple[int, int, int]] = {}
         self.links = links
@@ -88,6 +92,9 @@ class Growth:
             with suppress(MalformedError):
                 for _, delivery in queuecommands.decode_ack(self._acks.pop()):
                     self._end_lease(delivery)
+        while self._puts:
+            key, value, _ = self._puts.pop()
+            self._replace(key, value, kvcommands.NO_CONDITION, _PUT_BYTES + len(key) + len(value))
         return self.brought <= self.taken + (_SPARE_BYTES if self.taken else 0)
 
     @property
@@ -105,7 +112,7 @@ class Growth:
             self.others += (SESSION_BYTES if first == 1
                             else EVENT_BYTES * (acknowledged + 1 < first))
             try:
-                if count > 1 and self._add_alike(body):
+                if count > 1 and (self._add_alike(body) or self._add_puts(body, count)):
                     return True
             except (MalformedError, LookupError, error):
                 pass        # the other commands may still be valid
@@ -155,6 +162,20 @@ class Growth:
         if times > 1:
             self._enqueue_alike(decoded, times, size - _LENGTH_BYTES * times)
         return times > 1
+
+    def _add_puts(self, body: bytes, count: int) -> bool:
+        """Count a request at once if it has only puts without a condition."""
+        if body[REQUEST_HEAD_BYTES + _LENGTH_BYTES] != _PUT or count > _SLICE_COMMANDS:
+            return False
+        puts = kvcommands.decode_plain_puts(body, REQUEST_HEAD_BYTES, len(body), U64_MAX)
+        if puts is None or len(puts) != count:
+            return False
+        size = len(body) - REQUEST_HEAD_BYTES - _LENGTH_BYTES * count
+        self.brought += size
+        self.bytes += 2 * size + KEY_BYTES * count
+        self.largest = _PUT_BYTES + max([len(key) + len(value) for key, value, _ in puts])
+        self._puts = puts[::-1]
+        return True
 
     def _bring(self, command: bytes, size: int, memory: int) -> None:
         self.brought += size
@@ -245,6 +266,10 @@ class Growth:
 
     def _take(self, command: bytes) -> None:
         """Count a reply with messages, their leases, and the wait."""
+        if (known := self._takes.get(command)) is not None:
+            self.others += known
+            return
+        before = self.others
         name, offset = take_name(command)
         queue, row = self._executor.queues.by_name.get(name, _EMPTY), Operation(command[0]).row
         held = queue.held()
@@ -256,6 +281,7 @@ class Growth:
             self.others += count * LEASE_BYTES + (INDEX_BYTES if queue.leased is None else 0)
         if row.waits and not queue.ready():
             self.others += WAIT_BYTES
+        self._takes[command] = self.others - before
 
     def _read(self, command: bytes) -> None:
         """Count a reply that may be as large as any."""
@@ -307,10 +333,14 @@ class Growth:
 
     def _put(self, command: bytes) -> None:
         key, _, condition, value = kvcommands.decode_kv_put(command)
-        memory = 2 * len(command) + KEY_BYTES
-        self._bring(command, len(command), memory)
+        self._bring(command, len(command), 2 * len(command) + KEY_BYTES)
+        self._replace(key, value, condition, len(command))
+
+    def _replace(self, key: bytes, value: bytes, condition: kvcommands.Condition,
+                 size: int) -> None:
+        """Count what a put of `size` bytes frees."""
         if (before := self._remove(key, condition)) is not None:
-            self._freed += memory - 2 * max(0, len(value) - before)
+            self._freed += 2 * size + KEY_BYTES - 2 * max(0, len(value) - before)
 
     def _delete(self, command: bytes) -> None:
         self._remove(*kvcommands.decode_kv_delete(command))
