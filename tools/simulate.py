@@ -29,7 +29,7 @@ from tools.simulation.cluster import DURATION_MS, SimulatedCluster
 from tools.simulation.invariants import InvariantError
 from tools.simulation.jobinvariants import FEATURES
 from tools.simulation.network import NetworkProfile
-from tools.simulation.scratch import READ
+from tools.simulation.pagefiles import READ
 from tools.simulation.sharded.store import STORE_DURATION_MS, SimulatedStore
 
 _SIZES = (3, 5, 3, 5, 7)        # drawn by the seed, where --nodes does not say
@@ -49,7 +49,7 @@ wall clocks that jump, and time zones that differ between nodes or are missing;
 cut and slow links; slow, hung, full and failing disks; membership changes;
 wiped, damaged and restored data directories; followers that fall so far behind
 that they need a snapshot; interrupted snapshot transfers; and failed writes and
-reads of the scratch files that hold a backlog.
+reads of the page files that hold a backlog.
 
 Safety invariants are checked after every event. At the end, all faults are
 repaired. The cluster must then have a leader, reply to every client and bring
@@ -98,7 +98,7 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--profile", metavar="WORDS", help="network profile in tc netem syntax, "
                         'such as "delay 1000ms 50ms reorder 8%% corrupt 5%% duplicate 2%% loss '
                         '5%%" (default: depends on the seed)')
-    parser.add_argument("--tiny-pages", action="store_true", help="page message bodies to scratch "
+    parser.add_argument("--tiny-pages", action="store_true", help="page message bodies to page "
                         "files in every seed (default: in three of four seeds)")
     parser.add_argument("--verbose", action="store_true", help="print every event")
     return parser

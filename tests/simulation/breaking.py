@@ -50,7 +50,7 @@ class Variant:
     with_endings: bool = False              # the workers also send RELEASE and REJECT
     with_jobs: bool = False                 # and use groups, limits, results, topics, schedules
     with_messages: bool = False             # and cancel, promote and list single messages
-    tiny_pages: bool = False                # the nodes page bodies, and their scratch files fail
+    tiny_pages: bool = False                # the nodes page bodies, and their page files fail
     shards: int = 0                         # a sharded store, with its own clients
     loses_shards: bool = False              # which then gives up lost shards
 

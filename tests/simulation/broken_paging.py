@@ -6,8 +6,8 @@ As in broken_raft.py, each function turns the real code into the broken one.
 from unittest.mock import patch
 
 from raftnet.errors import StorageError
-from raftnet.machine.paging import pagestore
 from raftnet.machine.paging.pagestore import PageStore
+from raftnet.storage import pagefiles
 from tests.simulation.breaking import Variant, wrapped
 from tests.simulation.broken_jobs import CALM, RUN_MS
 
@@ -37,7 +37,7 @@ def _variant(name: str, broken: str, make_patch) -> Variant:
 
 VARIANTS = [
     _variant("page checksum not checked", "a page with a flipped bit is delivered",
-             lambda: patch.object(pagestore, "crc32", lambda _: 0)),
+             lambda: patch.object(pagefiles, "verified", lambda data, *_: data)),
     _variant("page dropped after a failed write", "its bodies are neither in memory nor in a file",
              lambda: wrapped(PageStore, "_write", _drops_unwritten_pages)),
     _variant("failed page read ignored", "the node continues with zeros in place of the bodies",

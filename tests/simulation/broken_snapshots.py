@@ -227,7 +227,7 @@ VARIANTS = [
             lambda: [wrapped(ReplicatedTime, "__init__", _began_at_zero),
                      wrapped(ReplicatedTime, "follow", _not_by_what_is_applied)], profile=_POWER),
     Variant("snapshot renamed before its sync", "a made snapshot is not synced",
-            lambda: [patch("raftnet.node.snapshots.rebuild.write_snapshot",
+            lambda: [patch("raftnet.node.snapshots.capture.write_snapshot",
                            _no_sync(snapshot.write_snapshot))],
             profile=_POWER),
     Variant("received snapshot not synced", "an install relies on what is only in the cache",

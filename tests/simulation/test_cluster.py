@@ -18,7 +18,7 @@ from tools.simulation.faults import KINDS
 from tools.simulation.jobinvariants import FEATURES
 from tools.simulation.messageinvariants import CANCELLED, PROMOTED
 from tools.simulation.network import NetworkProfile
-from tools.simulation.scratch import READ
+from tools.simulation.pagefiles import READ
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 _SEEDS_MAX = 40

@@ -1,7 +1,7 @@
 """A cluster of real Replicas out of one seed, on stand-ins for disk, network, time and chance.
 
 - run it: cluster.py, node.py, and below them connections.py, network.py, disk.py, diskwork.py,
-  scratch.py
+  pagefiles.py
 - use it: client.py and caller.py; workers.py, jobworkers.py, messageworkers.py (with
   messagepicks.py) and watchers.py use all operations
 - disturb it: faults.py, memberfaults.py, diskfaults.py, operators.py, calendars.py

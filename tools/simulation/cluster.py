@@ -80,7 +80,7 @@ class SimulatedCluster:
 
     `workers` None: drawn too. `with_jobs`: the workers also use groups, limits, results, topics and
     schedules, and wall clocks jump. Unless `with_messages` is false, they then also cancel, promote
-    and list single messages. `tiny_pages`: the nodes page almost every body, and their scratch
+    and list single messages. `tiny_pages`: the nodes page almost every body, and their page
     files fail if the profile has any faults. `beside` has a scheduler, network and trace to share.
     `with_memory`: in some seeds the nodes run short of memory.
     """
@@ -93,7 +93,7 @@ class SimulatedCluster:
                  beside=None, with_memory: bool = False):
         self.seed = seed
         self.has_tiny_pages = tiny_pages
-        self.paging_counts: Counter[str] = Counter()        # of all scratch files
+        self.paging_counts: Counter[str] = Counter()        # of all page files
         # Workers also change the table of tokens. With the other seeds, recorded runs stay equal.
         self.has_tokens = with_tokens and seed % 4 == 3
         # Workers also send RELEASE and REJECT. None: in the runs that have tokens.

@@ -9,7 +9,8 @@ there in pieces while an earlier one is missing; unsynced creations, renames and
 any selection; after a failed sync the page cache shows bytes that no later sync brings to the disk.
 """
 
-from collections.abc import Callable
+import contextlib
+from collections.abc import Callable, Iterator
 
 from raftnet.errors import DirectoryLockedError, DiskFullError, StorageError
 
@@ -34,6 +35,7 @@ class SimulatedDisk:
         self._fails_at = 0                      # number of the operation that fails; 0: none
         self._fails_applied = False
         self._fails_full = False
+        self._fails_dying = False
         self._names: dict[str, _File] = {}
         self._durable_names: dict[str, _File] = {}
         self._unsynced_names: list[list[tuple[str, _File | None]]] = []
@@ -53,16 +55,19 @@ class SimulatedDisk:
     def full(self, value: bool) -> None:
         self.bytes_left = 0 if value else None
 
-    def fail_at(self, k: int, applied: bool = False, full: bool = False) -> None:
+    def fail_at(self, k: int, applied: bool = False, full: bool = False,
+                dies: bool = False) -> None:
         """The k-th operation from now (1: the next) raises StorageError, once; 0: none does.
 
         With `applied` it takes its effect first. A failed sync without it drops what it should
         have made durable, although it can still be read. With `full` it finds no space on the disk,
-        where it is one that may need some: DiskFullError, without an effect.
+        where it is one that may need some: DiskFullError, without an effect. With `dies` the error
+        stands for the death of the process, so a sync drops nothing.
         """
         self._fails_at = self.operations + k if k else 0
         self._fails_applied = applied
         self._fails_full = full
+        self._fails_dying = dies
 
     def crash(self, randint: RandInt) -> "SimulatedDisk":
         """The disk that the next start finds after a power loss; this one is not used again."""
@@ -77,6 +82,16 @@ class SimulatedDisk:
         self._handle_names.clear()
         self._locked = False
         self.fail_at(0)
+
+    @contextlib.contextmanager
+    def other_process(self) -> Iterator[None]:
+        """Close all handles that this block leaves open, as the end of a process does."""
+        first = self._next_handle
+        try:
+            yield
+        finally:
+            for handle in [handle for handle in self._handles if handle >= first]:
+                self.close(handle)
 
     def put(self, name: str, data: bytes) -> None:
         """Make the file be there with these bytes, durable."""
@@ -167,6 +182,8 @@ class SimulatedDisk:
 
     def close(self, handle: int) -> None:
         """As Disk.close."""
+        if not self._handle_names[handle] and self.bytes_left is not None:      # a temporary file
+            self.bytes_left += self._handles[handle].used_bytes
         del self._handles[handle], self._handle_names[handle]
 
     def close_all(self) -> None:
@@ -217,9 +234,10 @@ class SimulatedDisk:
         file, name = self._handles[handle], self._handle_names[handle]
         fails = self._operation("cut", name)
         assert size <= len(file.content)
-        if self.bytes_left is not None and file in self._names.values():
-            self.bytes_left += len(file.content) - size
+        used = file.used_bytes
         file.truncate(size)
+        if self.bytes_left is not None and (not name or file in self._names.values()):
+            self.bytes_left += used - file.used_bytes
         if fails:
             self._fail("cut", name)
 
@@ -227,7 +245,11 @@ class SimulatedDisk:
         """As Disk.punch_hole."""
         file = self._handles[handle]
         if (count := min(count, len(file.content) - offset)) > 0:
+            used = file.used_bytes
             file.write(offset, bytes(count))
+            file.holes.update(range(offset, offset + count))
+            if self.bytes_left is not None:
+                self.bytes_left += used - file.used_bytes
 
     def prefetch(self, handle: int, offset: int, count: int) -> None:
         """As Disk.prefetch; there is no cache to load."""
@@ -235,12 +257,13 @@ class SimulatedDisk:
     def sync(self, handle: int) -> None:
         """As Disk.sync."""
         file, name = self._handles[handle], self._handle_names[handle]
-        fails = True
         try:
             fails = self._operation("sync", name)
-            file.sync()
-        finally:
-            file.unsynced.clear()       # failed or not: the cache is clean afterwards
+        except StorageError:
+            if not self._fails_dying:
+                file.unsynced.clear()   # failed or not: the cache is clean afterwards
+            raise
+        file.sync()
         if fails:
             self._fail("sync", name)
 
@@ -274,7 +297,7 @@ class SimulatedDisk:
     def _give_back(self, name: str) -> None:
         """The space of a file that loses its name, though it may still be open."""
         if self.bytes_left is not None and name in self._names:
-            self.bytes_left += len(self._names[name].content)
+            self.bytes_left += self._names[name].used_bytes
 
     def _rename(self, changes: list[tuple[str, "_File | None"]]) -> None:
         """Changes of names that survive a crash together or not at all."""
@@ -289,24 +312,34 @@ class SimulatedDisk:
 class _File:
     """One file's bytes, whatever its name."""
 
-    __slots__ = ("content", "durable", "unsynced")
+    __slots__ = ("content", "durable", "holes", "unsynced")
 
     def __init__(self, data: bytes):
         self.content = bytearray(data)          # what readers see
         self.durable = bytearray(data)          # what surely survives a power loss
         self.unsynced: list[tuple[int, bytes | None]] = []  # (offset, bytes), or (size, None): cut
+        self.holes: set[int] = set()            # the offsets of the bytes that take no space
+
+    @property
+    def used_bytes(self) -> int:
+        return len(self.content) - len(self.holes)
 
     def write(self, offset: int, data: bytes) -> None:
         _apply(self.content, offset, data)
         self.unsynced.append((offset, data))
+        if self.holes:
+            self.holes.difference_update(range(offset, offset + len(data)))
 
     def truncate(self, size: int) -> None:
+        if self.holes:
+            self.holes.difference_update(range(size, len(self.content)))
         _apply(self.content, size, None)
         self.unsynced.append((size, None))
 
     def sync(self) -> None:
         for offset, data in self.unsynced:
             _apply(self.durable, offset, data)
+        self.unsynced.clear()
 
     def after_crash(self, randint: RandInt) -> bytes:
         """What is left: all lost, all kept, torn in one write, or in pieces out of order."""

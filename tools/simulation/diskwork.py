@@ -9,7 +9,8 @@ process dies and leaves half of a file. A crash ends any of this in the midst.
 
 from dataclasses import dataclass
 
-from raftnet.errors import CorruptFileError, DiskFullError, StorageError
+from raftnet.errors import DamagedError, DiskFullError, StorageError
+from raftnet.node.snapshots.capture import Capture
 from raftnet.node.snapshots.rebuild import SnapshotOrder, make_snapshot
 from raftnet.raft.types import HardState, Job
 
@@ -18,6 +19,7 @@ _COPY_BYTES_MAX = 8_000         # of a step of a compaction; real ones copy a Mi
 _MAKING_MS_MAX = 3_000
 _FAILS_PERCENT = 6              # of the snapshots are not made ...
 _DIES_PERCENT = 6               # ... or their process dies in the midst of it
+_DIED = "its process died"
 _FAILURES_IN_A_ROW_MAX = 3      # more could outlast the time that a cluster has to settle
 _OPERATIONS_MAX = 6             # of the disk: within so many a crash comes,
 _SWITCH_OPERATIONS_MAX = 36     # or so many where files take the place of others
@@ -44,6 +46,8 @@ class DiskWork:
         self._steps = False             # the event under way is only a compaction's
         self._failed = False            # an operation did: nothing more is done in this life
         self._order: SnapshotOrder | None = None    # being made
+        self._capture: Capture | None = None        # None: it is made from the files
+        self._fork_error: StorageError | None = None    # which the fork met in the node's pages
         self._failures = 0              # snapshots that failed in a row
         self._given: list[Job] = []     # in the turn under way
         self._ordered: SnapshotOrder | None = None      # likewise
@@ -83,9 +87,17 @@ class DiskWork:
                 and not self._node.state.store.compacting
                 and not any(job.chunk or job.install or job.compact for job in jobs))
 
-    def make_snapshot(self, order: SnapshotOrder) -> None:
-        """As in node/ports.py."""
-        self._ordered = order
+    def make_snapshot(self, order: SnapshotOrder, capture: Capture | None) -> None:
+        """As in node/ports.py. In place of a fork, the state is encoded now and written later."""
+        self._ordered, self._capture, self._fork_error = order, capture, None
+        if capture is not None:
+            try:
+                with self._node.pages.in_a_fork():
+                    capture.pieces, capture.pages = list(capture.pieces), list(capture.pages)
+            except StorageError as error:
+                capture.pieces = capture.pages = ()
+                kind = DamagedError if isinstance(error, DamagedError) else StorageError
+                self._fork_error = kind(str(error))     # its traceback would hold pages
 
     def hurry(self) -> None:
         """It takes as long as it takes."""
@@ -182,13 +194,15 @@ class DiskWork:
             reason = "simulated"
         elif may_fail and chance < _FAILS_PERCENT + _DIES_PERCENT:
             self._make_a_part(order)
-            reason = "its process died"
+            reason = _DIED
         else:
+            failures = node.disk.failures
             try:
                 self._run_process(order)
-            except CorruptFileError as error:
+            except DamagedError as error:
                 self._order = None
-                node.cluster.found_damage(node, error)
+                if node.disk.failures == failures:
+                    node.cluster.found_damage(node, error)
                 node.cluster.note(node.address, f"stops: {error}")
                 node.crash(power_loss=False)
                 return
@@ -199,19 +213,27 @@ class DiskWork:
 
     def _run_process(self, order: SnapshotOrder) -> None:
         node = self._node
-        make_snapshot(node.disk, node.config, order, scratch=node.new_scratch(is_threaded=False))
+        with node.disk.other_process():
+            if self._fork_error is not None:
+                raise self._fork_error
+            if self._capture is not None:
+                self._capture.write(node.disk)
+            else:
+                make_snapshot(node.disk, node.config, order,
+                              pages=node.new_page_files(is_temporary=True))
 
     def _made(self, order: SnapshotOrder, reason: str) -> None:
         snapshots = self._node.replica.snapshots
         if reason:
-            snapshots.failed(order, reason)
+            snapshots.failed(order, reason, has_died=reason == _DIED)
         else:
             snapshots.made(order)
         self._node.turn_soon()
 
     def _make_a_part(self, order: SnapshotOrder) -> None:
         node, chosen = self._node, self._node.cluster.chosen
-        node.disk.fail_at(chosen.randint(1, _SWITCH_OPERATIONS_MAX), chosen.random() < 0.5)
+        node.disk.fail_at(chosen.randint(1, _SWITCH_OPERATIONS_MAX), chosen.random() < 0.5,
+                          dies=True)
         try:
             self._run_process(order)
         except StorageError:

@@ -24,7 +24,7 @@ from tools.simulation.connections import Connections, Link
 from tools.simulation.disk import SimulatedDisk
 from tools.simulation.diskwork import DiskProfile, DiskWork
 from tools.simulation.limits import draw_paging
-from tools.simulation.scratch import SimulatedScratch
+from tools.simulation.pagefiles import SimulatedPageFiles
 
 _OPENING_FAILS_PERCENT = 4      # of the starts: the disk fails, or the power, in the midst of it
 _OPENING_OPERATIONS_MAX = 40
@@ -76,7 +76,7 @@ class SimulatedNode:
         self._waiting_events: list = []     # what came while paused
         self.connections = Connections(self)
         self._work = DiskWork(self)
-        self._scratch: SimulatedScratch | None = None
+        self.pages: SimulatedPageFiles | None = None
 
     @property
     def node_id(self) -> int:
@@ -144,7 +144,7 @@ class SimulatedNode:
         applied = count()
         if self.cluster.has_tiny_pages:
             self.config = replace(self.config, paging=draw_paging(self._process_seed()))
-        self._scratch = self.new_scratch()
+        self.pages = self.new_page_files()
         # The recorded runs of the broken variants have neither a background nor a memory limit.
         background = SimulatedBackground(f"{self.address} {self.life}", self.scheduler, self.later,
                                          self.turn_soon)
@@ -152,7 +152,7 @@ class SimulatedNode:
                                SilentActions(), self.connections, self._work,
                                lambda: next(applied) / 1000, self._used_bytes,
                                background if self.cluster.memory else None,
-                               calendar=self.calendar, scratch=self._scratch)
+                               calendar=self.calendar, pages=self.pages)
         self.connections.dial_all()
         self.pump()
 
@@ -160,12 +160,12 @@ class SimulatedNode:
         """Asked only if the cluster has a memory limit."""
         return self.cluster.memory.used_bytes(self.address)
 
-    def new_scratch(self, is_threaded: bool = True) -> SimulatedScratch:
-        """Return the scratch files for a process that starts now on this node's disk."""
+    def new_page_files(self, is_temporary: bool = False) -> SimulatedPageFiles:
+        """Return the page files for a process that starts now on this node's disk."""
         cluster = self.cluster
-        return SimulatedScratch(self._process_seed(), self.disk, cluster.paging_counts,
-                                lambda: cluster.faults.running and bool(cluster.faults.kinds),
-                                is_threaded)
+        return SimulatedPageFiles(self._process_seed(), self.disk, cluster.paging_counts,
+                                  lambda: cluster.faults.running and bool(cluster.faults.kinds),
+                                  is_temporary)
 
     def _process_seed(self) -> str:
         return f"{self.cluster.seed} {self.address} {self.scheduler.now_ms}"
@@ -291,7 +291,7 @@ class SimulatedNode:
         """What one turn of the server's loop does."""
         replica = self.replica
         self._turn_due = False
-        self._scratch.proceed()
+        self.pages.thread.proceed()
         replica.elapse(self._clock_ms())
         self.cluster.check(self)    # what was heard may have committed by the old membership,
         replica.turn()              # and the turn may begin a new one

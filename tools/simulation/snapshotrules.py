@@ -10,6 +10,7 @@ from raftnet.raft.install import installing_to
 from raftnet.raft.membership import Membership
 from raftnet.raft.types import SnapshotMeta
 from raftnet.storage.currentfiles import Compaction
+from raftnet.storage.pagetable import file_number
 from raftnet.storage.snapshot import MADE_PREFIX
 from tools.simulation.promises import InvariantError
 
@@ -80,7 +81,8 @@ def why_too_long(node) -> str:
     """In words, where a node's log should be cut and is not; "": it is as short as it may be."""
     store, limits = node.state.store, node.config.snapshot
     held = store.snapshot.meta if store.snapshot is not None else None
-    grown = max(limits.log_bytes_min, limits.log_per_snapshot * (held.size if held else 0))
+    grown = max(limits.log_bytes_min, limits.log_per_snapshot * (
+        store.snapshot.file_bytes if held else 0))
     behind = store.bytes_behind(held.index if held else 0)
     if behind > grown + _SLACK_BYTES:
         return (f"{node.address} has {behind} bytes of log after its snapshot, but should take a "
@@ -88,7 +90,8 @@ def why_too_long(node) -> str:
     kept = store.log_bytes - behind
     if kept > max(limits.tail_bytes, limits.log_bytes_min, grown) + _SLACK_BYTES:
         return f"the log of {node.address} keeps {kept} bytes before its snapshot"
-    made = [name for name in node.disk.list() if name.startswith(MADE_PREFIX)]
+    made = [name for name in node.disk.list() if name.startswith(MADE_PREFIX)
+            and not file_number(name.removeprefix(MADE_PREFIX))]
     if len(made) > 1:
         return f"{node.address} keeps {', '.join(made)}"
     return ""

@@ -6,6 +6,7 @@ from collections import Counter
 from dataclasses import replace
 from itertools import cycle
 from unittest import mock
+from weakref import WeakSet
 
 from raftnet.config import PagingConfig, WireConfig
 from raftnet.machine.contents import expiring
@@ -28,7 +29,7 @@ from tests.machine.test_version_3 import begin_version
 from tests.thorough import only_thorough, runs
 from tools.simulation.disk import SimulatedDisk
 from tools.simulation.limits import draw_paging
-from tools.simulation.scratch import FAILED_WRITES, READ, SimulatedScratch
+from tools.simulation.pagefiles import FAILED_WRITES, READ, SimulatedPageFiles
 
 
 def setUpModule():
@@ -38,25 +39,29 @@ def setUpModule():
 
 
 class TinyPages:
-    """Pagers with random tiny settings, on one disk that is sometimes full."""
+    """Pagers with random tiny settings, on disks that are sometimes full."""
 
     def __init__(self, seed):
         self.chance = random.Random(f"tiny pages {seed}")
         self.counts = Counter()
-        self._disk = SimulatedDisk()
-        self._steps = 0
+        self._disks = WeakSet()
+        self._steps, self._is_full = 0, False
 
     def new_pager(self, **changes):
         seed = str(self.chance.random())
         config = draw_paging(seed)
         if config == PagingConfig():
             return self.new_pager(**changes)
+        self._disks.add(disk := SimulatedDisk())
+        disk.full = self._is_full
         return Pager(replace(config, **changes),
-                     SimulatedScratch(seed, self._disk, self.counts, lambda: False))
+                     SimulatedPageFiles(seed, disk, self.counts, lambda: False))
 
     def step(self):
         self._steps += 1
-        self._disk.full = self._steps % 20 >= 15
+        self._is_full = self._steps % 20 >= 15
+        for disk in self._disks:
+            disk.full = self._is_full
 
 
 class TwinsTest(HistoryCase):

@@ -47,7 +47,7 @@ from tests.machine.sharding.shardcase import (
 )
 from tests.thorough import runs
 from tools.simulation.disk import SimulatedDisk
-from tools.simulation.scratch import SimulatedScratch
+from tools.simulation.pagefiles import SimulatedPageFiles
 
 NAMES = (*QUEUES, b"w", TOPIC, *KEYS, b"x" * 9)
 OWN = b"the target's own"
@@ -107,7 +107,7 @@ def paging(machine, seed):
     """Return a copy of the machine that pages all bodies."""
     return reloaded(machine, pager=Pager(
         PagingConfig(share_bytes=0, body_bytes_min=1, page_bytes=40),
-        SimulatedScratch(str(seed), SimulatedDisk(), Counter(), lambda: False)))
+        SimulatedPageFiles(str(seed), SimulatedDisk(), Counter(), lambda: False)))
 
 
 def counters_of(machine):
