@@ -95,6 +95,21 @@ class TestBeside(ReplicaCase):
                  for _, _, kind, body in self.nodes.answers if kind == Kind.READ_REPLY]
         self.assertTrue(all(size >= 100 for size in sizes), sizes)
 
+    def test_a_snapshot_is_taken_between_two_such_entries(self) -> None:
+        leader = self.begin("a:1", "b:1", "c:1")
+        node = next(node for node in self.nodes.alive() if node is not leader)
+        for _ in range(3):
+            self.much(leader)
+            self.do(leader)
+            self.nodes.run_until(lambda: not leader.state.machine.is_lent)
+        self.nodes.config.snapshot.log_bytes_min = 1
+        for _ in range(100):
+            self.nodes.step()
+        self.assertEqual((node.state.machine.is_lent, node.replica.snapshots.index), (True, 0))
+        self.do(node)
+        self.nodes.run_until(lambda: node.replica.snapshots.index)
+        self.assertLess(node.replica.snapshots.index, leader.state.machine.applied_index)
+
     def test_it_leads_and_follows_meanwhile(self) -> None:
         leader = self.begin("a:1", "b:1", "c:1")
         term = leader.state.raft.current_term

@@ -3,15 +3,20 @@
 import functools
 import os
 import resource
+import socket
 import subprocess
 import tempfile
 import threading
 import time
 import unittest
+from dataclasses import replace
 from unittest import mock
 
 from raftnet.config import Config
+from raftnet.errors import StorageError
 from raftnet.machine.machine import Machine
+from raftnet.machine.snapshot.state import encode_state
+from raftnet.node.snapshots.capture import Capture
 from raftnet.node.snapshots.rebuild import SnapshotOrder
 from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.raft.membership import encode_membership
@@ -20,6 +25,7 @@ from raftnet.server import childprocess, snapshotprocess
 from raftnet.server.network.loop import Loop
 from raftnet.server.snapshotprocess import SnapshotProcess
 from raftnet.storage.disk import Disk
+from raftnet.storage.pagetable import Place
 from raftnet.storage.snapshot import SnapshotFile
 from raftnet.storage.store import Job
 from tests.storage.building import CLUSTER_ID, MEMBERSHIP, open_store
@@ -58,6 +64,7 @@ class SnapshotProcessTest(unittest.TestCase):
         for entry in log[:40]:
             machine.apply(entry)
         self.order = SnapshotOrder("snapshot.made-1", 40, 1, machine.digest, CLUSTER_ID)
+        self.pieces = list(encode_state(machine))
         self.loop = Loop()
         self.addCleanup(self.loop.close)
         self.ends, self.told, self.children = [], [], []
@@ -81,6 +88,17 @@ class SnapshotProcessTest(unittest.TestCase):
             self.process.start(self.order)
         self.children.append(self.process._child)
         return self.process._child
+
+    def fork(self, pieces, pages=()) -> subprocess.Popen:
+        """A copy of this process, which writes these pieces."""
+        self.process.start(self.order, Capture(self.order, 1, MEMBERSHIP, pieces, pages))
+        self.children.append(self.process._child)
+        return self.process._child
+
+    def blocked_pieces(self):
+        """Pieces that never end."""
+        yield self.pieces[0]
+        threading.Event().wait()
 
     def reap(self) -> None:
         """None stays, also where a test failed."""
@@ -112,6 +130,58 @@ class SnapshotProcessTest(unittest.TestCase):
         made = SnapshotFile.open(self.disk, self.order.name)
         self.assertEqual((made.meta.index, made.meta.digest), (40, self.order.digest))
         made.close()
+
+    def test_a_fork_writes_the_state_that_it_had_and_reads_no_log(self):
+        os.truncate(self.disk.path("log"), 0)
+        expected = list(self.pieces)
+        self.fork(self.pieces)
+        self.pieces.clear()
+        self.assertEqual(self.outcome(), ("made", ""))
+        self.assertEqual(list(SnapshotFile.open(self.disk, self.order.name).pieces()), expected)
+        self.assertRegex(self.told[0], r"^the fork took \d+\.\d ms$")
+
+    def test_a_fork_holds_no_socket_and_ends_with_its_parent(self):
+        near, far = socket.socketpair()
+        with near, far:
+            child = self.fork(self.blocked_pieces())
+            near.close()
+            far.settimeout(LIMIT_S)
+            self.assertEqual(far.recv(1), b"")
+        self.assertIsNone(child.poll())
+        self.process._leave(child)
+        self.assertEqual(child.wait(LIMIT_S), 1)
+
+    def test_a_fork_never_returns_into_the_node(self):
+        self.fork(1 // 0 for _ in range(1))
+        word, text = self.outcome()
+        self.assertEqual(word, "died")
+        self.assertIn("exited with status 1: ZeroDivisionError", text)
+
+    def test_a_fork_that_the_system_refuses(self):
+        with mock.patch("subprocess.Popen", side_effect=OSError(12, "Cannot allocate memory")):
+            self.process.start(self.order, Capture(self.order, 1, MEMBERSHIP, [], ()))
+        self.assertEqual(self.outcome(),
+                         ("died", "cannot start the snapshot process: Cannot allocate memory"))
+
+    def test_a_failed_sync_of_a_page_stops_the_node(self):
+        self.disk.close(self.disk.open("pages-1"))
+        real = Disk.sync
+
+        def sync(disk, handle):
+            if disk.is_named(handle, "pages-1"):
+                raise StorageError("pages-1: cannot sync")
+            real(disk, handle)
+        with mock.patch.object(Disk, "sync", sync):
+            self.fork(self.pieces, [Place(1, 0, 0, 0)])
+        word, text = self.outcome()
+        self.assertEqual((word, self.disk.exists(self.order.name)), ("damaged", False))
+        self.assertIn("pages-1: cannot sync; this node is stopping", text)
+
+    def test_a_check_writes_nothing(self):
+        before = self.disk.list()
+        self.order = replace(self.order, name="")
+        self.start()
+        self.assertEqual((self.outcome(), self.disk.list()), (("made", ""), before))
 
     def test_nothing_of_one_that_fails_stays(self):
         limit = functools.partial(resource.setrlimit, resource.RLIMIT_FSIZE, (50, 50))

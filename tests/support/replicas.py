@@ -15,6 +15,7 @@ from raftnet.node.replica import Replica
 from raftnet.node.snapshots.rebuild import make_snapshot
 from raftnet.node.state import NodeState, Start
 from raftnet.raft.membership import QuorumRule
+from raftnet.storage.pagefiles import PageFiles
 from raftnet.storage.store import Store
 from raftnet.wire import commands, requests
 from raftnet.wire.frames import Kind
@@ -40,6 +41,16 @@ class Lines:
             text, values = text(*values), ()
         if text:
             self.lines.append(text % values if values else text)
+
+
+class InlinePages(PageFiles):
+    """Page files without a thread and without padding."""
+
+    BLOCK_BYTES = 1
+
+    def run(self, work):
+        work()
+        self.free_dead()
 
 
 class Ports:
@@ -122,7 +133,8 @@ class Node:
         store = Store.open(self.disk, lambda: self.randint(1, 2**64 - 1), self.lines.lines.append,
                            self.config.raft.log_memory_bytes_max)
         self.replica = Replica(self.config, store, self.begin, self.randint, self.lines,
-                               self.ports, self.ports, measure=lambda near: self.memory_bytes)
+                               self.ports, self.ports, measure=lambda near: self.memory_bytes,
+                               pages=InlinePages(self.disk))
         self.ports.replica = weakref.proxy(self.replica)
         self.targets: list[str] = []        # where it holds connections, as of its last change
 
@@ -271,17 +283,22 @@ class Nodes:
                 self.at(address).replica.client_frame(("node", sender, address), 1, kind, body)
         self.disk(node)
         for order in ports.take("orders"):
-            if ports.capture is None:
-                make_snapshot(node.disk, self.config, order)
-            else:
-                ports.capture.write(node.disk)
-            node.replica.snapshots.made(order)
+            self.make_snapshot(node, order)
         for client, request_id, kind, body in ports.take("answers"):
             if isinstance(client, tuple) and client[0] == "node":
                 if self.reaches(sender, client[1]):
                     self.nodes[client[1]].replica.answered(sender, kind, body)
             else:
                 self.answers.append((client, request_id, kind, body))
+
+    def make_snapshot(self, node: Node, order) -> None:
+        """Do the work of the snapshot process."""
+        if node.ports.capture is None:
+            make_snapshot(node.disk, self.config, order,
+                          pages=PageFiles(node.disk, is_temporary=True))
+        else:
+            node.ports.capture.write(node.disk)
+        node.replica.snapshots.made(order)
 
     def disk(self, node: Node) -> None:
         """The disk does what waits, unless it is slow or full."""
