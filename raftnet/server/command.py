@@ -174,7 +174,8 @@ def _parser() -> argparse.ArgumentParser:
                         "enough to watch (default: 100ms)")
     parser.add_argument("--snapshot-after", metavar="SIZE", type=_size, default=64 << 20,
                         help="take a snapshot when the log has grown by SIZE and by at least twice "
-                        "the size of the last snapshot (default: 64M)")
+                        "the size of the last snapshot file, or earlier to keep a restart short "
+                        "(default: 64M)")
     parser.add_argument("--keep-log", metavar="SIZE", type=_size, default=16 << 20,
                         help="amount of log to keep after compaction, so that slow followers can "
                         "catch up (default: 16M)")

@@ -1,4 +1,4 @@
-"""The page table, with which a snapshot refers to page files (files.md, Page table).
+"""The page table, with which a snapshot refers to page files (files.md, Page files).
 
 A row says where one page is, and has its CRC-32. From the rows alone, `extend_checksum` computes
 the checksums of a file that contains the pages, so making a snapshot reads no page.

@@ -12,7 +12,7 @@ from raftnet.raft import entry as entries
 from raftnet.raft import membership as memberships
 from raftnet.raft.entry import EntryKind
 from raftnet.raft.types import Snapshot
-from raftnet.storage import damage, metafile, records, snapshot
+from raftnet.storage import damage, metafile, pagetable, records, snapshot
 from raftnet.wire import (commands, frames, joining, memory, requests, snapshots, statistics,
                           watches)
 from raftnet.wire.frames import FrameReader, Kind
@@ -445,6 +445,11 @@ LAYOUTS = {
         lambda size: snapshot.encode_end(size - 16, crc32(_SNAPSHOT_HEADER)), "size",
         ("length", "checksum"), lambda data: _seal(12, 0, 12, crc32(_SNAPSHOT_HEADER))(data),
         length=0, size=len(_SNAPSHOT_HEADER) + 16),
+    ("Row of the page table",): of_tuple(
+        pagetable.ROW.unpack, pagetable.ROW.pack, " ".join(pagetable.Place._fields)),
+    ("Footer of the page table",): of_tuple(
+        snapshot.FOOTER.unpack, snapshot.FOOTER.pack, "table checksum magic",
+        magic=snapshot.FOOTER_MAGIC),
     ("Healing marker",): of_tuple(
         _healing, lambda done, number, cluster_id, contacts: damage.encode_healing(
             damage.Healing(tuple(contacts), cluster_id, done, number)),

@@ -223,7 +223,7 @@ METRICS = (
     _node("disk_full", GAUGE, "disk_full", "1 if the node's disk is full."),
     _node("disk_free_bytes", GAUGE, "disk_free_bytes", "Free disk space available to the node."),
     _node("disk_needed_bytes", GAUGE, "disk_needed_bytes",
-          "Free disk space that the node's next snapshot needs."),
+          "Free disk space that the node keeps for snapshots."),
     _node("disk_nearly_full", GAUGE, "disk_nearly_full",
           "1 if enqueues and puts are refused for lack of disk space."),
     _node("log_bytes", GAUGE, "log_bytes", "Total size of the node's log files."),

@@ -1,4 +1,4 @@
-"""Snapshots beside a paged backlog: what they write, pin, send and verify, and when they are due."""
+"""Snapshots beside a paged backlog: what they write, pin and send, and when they are due."""
 
 import random
 import unittest
