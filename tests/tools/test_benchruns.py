@@ -22,7 +22,7 @@ from tools.measure import benchusage, benchworkers
 from tools.measure.benchbacklog import Bodies
 from tools.measure.benchcheckouts import alternate, cluster_of
 from tools.measure.benchusage import MIB
-from tools.processes import NODE_PROGRAM, ROOT
+from tools.processes import NODE_PROGRAM, ROOT, NodeProcess
 
 setUpModule = forks.instead_of_starts
 
@@ -216,7 +216,10 @@ class RunsTest(unittest.TestCase):
         self.assertLessEqual({"inspect_ms", "page_ms", "cancel_ms", "drain_s"}, set(line))
 
     def test_snapshots(self):
-        lines = {line["kind"]: line for line in self.lines("--work snapshots --scale 0.001")}
+        log = "".join(f"a snapshot; the fork took {ms} ms\n" for ms in (1.0, 12.5, 3.5, 40.0))
+        with mock.patch.object(NodeProcess, "log_text", return_value=log):
+            lines = {line["kind"]: line for line in self.lines("--work snapshots --scale 0.001")}
+        self.assertEqual(lines["fork"]["fork_ms"], 12.5)
         for kind, names in {
                 "put": "node_cpu_us_per_op", "lease-ack": "node_cpu_us_per_op", "keys": "store_s",
                 "plain": "bodies_mib full_files_mib restart_cpu_s join_cpu_s", "ttl": "join_cpu_s",

@@ -62,6 +62,14 @@ class HttpBenchTest(unittest.TestCase):
             0, "skipping rabbitmq: rabbitmq-server is not installed\n"))
         self.check(output, servers=1)
 
+    def test_a_starting_rabbitmq_is_asked_until_it_is_ready(self):
+        process = contextlib.nullcontext(mock.Mock(**{"poll.return_value": None}))
+        answers = [ConnectionRefusedError, RaftnetError("500"), {"rabbitmq_version": "4.2"}, {}]
+        with (mock.patch.object(httpbenchrabbitmq, "_process", return_value=process),
+              mock.patch.object(httpbenchrabbitmq, "_ask", side_effect=answers),
+              httpbenchrabbitmq.rabbitmq("bench") as server):
+            self.assertEqual(server.version, "4.2")
+
     @only_measured
     @unittest.skipIf(httpbenchrabbitmq.missing(), "RabbitMQ is not installed")
     def test_beside_rabbitmq(self):

@@ -97,9 +97,10 @@ class _Run:
 
     def groups(self) -> Figures:
         """Fill 10,000 groups, and drain them with leases and acknowledgements."""
-        groups, batch = self._scaled(10_000), list(Bodies(_GROUP, PAYLOAD))
+        groups = self._scaled(10_000)
+        bodies = iter(Bodies(groups * _GROUP, PAYLOAD))     # a snapshot would share equal bodies
         for group in range(groups):
-            self._nodes.queue.enqueue_batch(batch, group=str(group))
+            self._nodes.queue.enqueue_batch(itertools.islice(bodies, _GROUP), group=str(group))
         self._nodes.wait_for_snapshots()
         figures = self._nodes.usage("full") | self._nodes.cost("drain", lambda: self._pipeline(
             benchworks.LeaseAck(_LEASE, PAYLOAD), groups * _GROUP, outstanding=4))

@@ -19,7 +19,7 @@ from typing import NamedTuple
 
 from raftnet.errors import RaftnetError
 from raftnet.wire.address import parse_address
-from tools.processes import HOST, die_with_parent, free_ports, port_is_taken, wait_until
+from tools.processes import HOST, die_with_parent, free_ports, wait_until
 
 AUTHORIZATION = f"Basic {base64.b64encode(b'guest:guest').decode()}"
 _READY_S = 90.0
@@ -54,12 +54,13 @@ def rabbitmq(queue: str) -> Iterator[RabbitMQ]:
         # Erlang's register of names; the server would start one that outlives it.
         with _process(["epmd", "-address", HOST, "-port", str(names)], environment, folder), \
                 _process(["rabbitmq-server"], environment, folder) as server:
-            def answers() -> bool:
+            def answers() -> str:
                 if server.poll() is not None:
                     raise RaftnetError(f"rabbitmq-server exited: {_last_line(folder)}")
-                return port_is_taken(address)
-            wait_until(answers, _READY_S, "rabbitmq-server accepts connections")
-            version = _ask(address, "GET", "/api/overview")["rabbitmq_version"]
+                with contextlib.suppress(OSError, RaftnetError):    # it listens before it is ready
+                    return _ask(address, "GET", "/api/overview")["rabbitmq_version"]
+                return ""
+            version = str(wait_until(answers, _READY_S, "rabbitmq-server answers /api/overview"))
             _ask(address, "PUT", f"/api/queues/%2F/{queue}",
                  {"durable": True, "arguments": {"x-queue-type": "quorum"}})
             yield RabbitMQ(address, server.pid, version)
