@@ -173,6 +173,14 @@ class PageFiles:
             raise StorageError(f"{error}; check the disk, then restart the node, which recovers "
                                "the data from its log or from the other members") from error
 
+    def read_part(self, extent: Extent, start: int, size: int) -> bytes:
+        """Return a part of a page, which the caller must verify; b"" after an error."""
+        place = extent.place
+        try:
+            return self._disk.read_at(self._files[place.file].handle, place.offset + start, size)
+        except StorageError:
+            return b""
+
     def prefetch(self, extents: list[Extent]) -> None:
         """Have the system load these extents into its cache. A later `read` reports any error."""
         for extent in extents:

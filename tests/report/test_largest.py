@@ -156,8 +156,8 @@ class LargestTest(WhyCase):
 
     def test_messages_in_every_state_count_and_so_do_tiny_ones(self) -> None:
         self.send(b"small", 10, 10)
-        self.send(b"grouped", 40, 10_000, group=b"g")
-        self.send(b"delayed", 20, 10_000, delay_ms=60_000)
+        self.send(b"grouped", 1_000, 100, group=b"g")
+        self.send(b"delayed", 400, 1_000, delay_ms=60_000)
         self.send(b"tiny", 1_000)
         self.assertEqual(self.found("largest_queues"), [])
         self.assertEqual(self.names(memory=FULL), ["grouped", "delayed", "tiny"])
@@ -165,18 +165,20 @@ class LargestTest(WhyCase):
         self.execute(queuecommands.encode_lease(b"leased", 60_000, 500),
                      kvcommands.encode_kv_put(b"k", b""))
         named, = self.found("largest_queues", memory={"h:2": MemoryUse(80, 100, False)})
-        self.assertRegex(named.line, r"^the queues that use the most memory: grouped \(about 4\S+K"
-                         r", 40 messages\), leased .*; the cluster also has 1 key\. .*`describe -q "
-                         "grouped`$")
+        self.assertRegex(named.line, r"^the queues that use the most memory: grouped \(about 5\S+K"
+                         r", 1,?000 messages\), leased .*; the cluster also has 1 key\. "
+                         ".*`describe -q grouped`$")
         self.assertIn("grouped", finding_object(named)["steps"][0][0])
 
     def test_paged_bodies_count_for_the_disk_but_not_for_memory(self) -> None:
         self.send(b"paged", 10, 100_000)
         self.send(b"grouped", 10, 10_000, group=b"g")
-        self.assertEqual(self.names(memory=FULL), ["grouped", "paged"])
-        self.assertEqual(self.names(limits={"h:2": [Limit("disk", 95, 100)]}), ["paged", "grouped"])
+        self.send(b"small", 30, 100)
+        self.assertEqual(self.names(memory=FULL), ["small", "grouped", "paged"])
+        self.assertEqual(self.names(limits={"h:2": [Limit("disk", 95, 100)]}),
+                         ["paged", "grouped", "small"])
         self.more = [Table("short_disk", ("free", "needed", "nodes"), [(b"h:2", (1, 2, 1))])]
-        self.assertEqual(self.names(), ["paged", "grouped"])
+        self.assertEqual(self.names(), ["paged", "grouped", "small"])
 
     def test_an_older_leader_has_only_the_sizes_of_messages(self) -> None:
         self.hidden = "largest_queues"

@@ -77,6 +77,7 @@ class TestWriting(FilesCase):
         extents = self.files.write(pieces[:4]) + self.files.write([*map(bytearray, pieces[4:])])
         self.files.prefetch(extents)
         self.assert_hold(extents, pieces)
+        self.assertEqual(self.files.read_part(extents[5], 4_000, 200), pieces[5][4_000:4_200])
         self.assertEqual(self.names(), ["pages-1"])
         self.assertEqual(self.files.live_bytes, sum(map(len, pieces)))
 
@@ -233,6 +234,7 @@ class TestErrors(FilesCase):
         with mock.patch.multiple(os, create=True, pread=mock.Mock(side_effect=failure(errno.EIO)),
                                  posix_fadvise=mock.Mock(side_effect=failure(errno.EIO))):
             self.files.prefetch(extents)
+            self.assertEqual(self.files.read_part(extents[0], 1, 2), b"")
             with self.assertRaisesRegex(StorageError, "pages-1: cannot read: Input/output error; "
                                                       "check the disk, then restart the node"):
                 self.files.read(extents[0])

@@ -37,6 +37,13 @@ class ShardedDict(MutableMapping):
         """Return the (key, entry) pairs. Unlike `items`, this needs no look-up for each key."""
         return chain.from_iterable(shard.items() for shard in self._shards)
 
+    def slices(self, count: int) -> Iterator[list]:
+        """Yield the entries, up to `count` at a time. Changes in between may or may not show."""
+        for shard in list(self._shards):
+            entries = list(shard.values())
+            for start in range(0, len(entries), count):
+                yield entries[start:start + count]
+
     def __contains__(self, key) -> bool:
         return key in self._shards[hash((key,)) & self._mask]
 

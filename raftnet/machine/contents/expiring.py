@@ -124,6 +124,10 @@ class ExpiringSet(SortedSet):
         found = self._locate(message_id)
         return found and self._runs[found[0]].message(found[1])
 
+    def body_runs(self) -> list[list[Body]]:
+        """Return the bodies of the compact messages, run by run."""
+        return [run.bodies for run in self._runs]
+
     def _locate(self, place: int) -> tuple[int, int] | None:
         which = bisect_right(self._starts, place) - 1
         if which < 0:

@@ -478,8 +478,8 @@ class Queue(Level):
         """Hold a message until its turn. Its time to live keeps running."""
         self.groups.behind.add((shared(message.group), message.place, message))
         self._index(message.id, message)
-        self.away_bytes += len(message.body)
-        self.groups.behind_bytes += len(message.body)
+        self.away_bytes += (size := len(message.body))
+        self.groups.behind_bytes += size
         if message.expires_ms:
             self._note_expiry(message)
 
@@ -490,8 +490,8 @@ class Queue(Level):
             return None
         message = item[2]
         self.by_id.discard(message.id)
-        self.away_bytes -= len(message.body)
-        self.groups.behind_bytes -= len(message.body)
+        self.away_bytes -= (size := len(message.body))
+        self.groups.behind_bytes -= size
         if message.expires_ms:
             self.expiries.discard((message.expires_ms, message.place, message))
         return message

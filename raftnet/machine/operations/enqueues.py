@@ -232,13 +232,13 @@ class Enqueues:
         return None
 
     def bodies_of(self, name: bytes, messages: list[bytes], options: Options) -> list[Body]:
-        """Return what queues should hold for new messages. Delayed and grouped ones are not paged,
-        because they would not be read back in the order of writing."""
+        """Return what queues should hold for new messages. Delayed and grouped ones get small
+        pages, because they may not be read back in the order of writing."""
         pager = self._executor.pager
         if not pager.is_paging:
             return messages
         _, delay_ms, _, tags = options
-        return messages if delay_ms or group_of(tags) else pager.page_out_all(name, messages)
+        return pager.page_out_all((name,) if delay_ms or group_of(tags) else name, messages)
 
     def add(self, name: bytes, queue: Queue, messages: list[Body], options: Options) -> None:
         """Add messages for which there is room. They take the next ids."""

@@ -5,6 +5,7 @@ without the cyclic collector, so nothing that a page refers to may refer back to
 """
 
 from array import array
+from collections import deque
 from collections.abc import Callable
 from operator import attrgetter, sub
 from typing import Any
@@ -17,8 +18,8 @@ _PAGE, _NUMBER = attrgetter("page"), attrgetter("number")
 class Page:
     """Consecutive bodies, usually of one queue. Only the last page of a queue is still growing."""
 
-    __slots__ = ("__weakref__", "data", "ends", "extent", "following", "is_prefetched",
-                 "load")
+    __slots__ = ("__weakref__", "data", "ends", "extent", "following", "freed", "is_prefetched",
+                 "load", "read_body", "was_loaded")
 
     def __init__(self, load: Callable[["Page"], bytes]) -> None:
         self.data: bytes | bytearray | None = bytearray()   # None: only in the page files
@@ -26,7 +27,13 @@ class Page:
         self.load = load                    # reads `data` back
         self.extent: Any = None             # its place in the page files, once it is written
         self.following: ReferenceType[Page] | None = None   # the next page of the same queue
-        self.is_prefetched = False
+        self.is_prefetched = self.was_loaded = False
+        self.read_body: Callable[[Page, int], bytes] | None = None      # without loading the page
+        self.freed: deque[int] | None = None        # gets its size when it is freed
+
+    def __del__(self) -> None:
+        if self.freed is not None:
+            self.freed.append(self.ends[-1])
 
 
 class PagedBody:
@@ -45,6 +52,8 @@ class PagedBody:
 
     def __bytes__(self) -> bytes:
         page, number = self.page, self.number
+        if page.data is None and page.read_body is not None:
+            return page.read_body(page, number)
         ends = page.ends
         return bytes((page.data or page.load(page))[ends[number]:ends[number + 1]])
 
@@ -65,7 +74,7 @@ def read_first(bodies: list[Body], room: int, overhead: int) -> tuple[list[int],
             run = bodies[at:at + len(page.ends) - 1 - first]
             ends = page.ends[first:first + len(run) + 1]
             size = ends[-1] - ends[0] + overhead * len(run)
-            if size <= room and _are_neighbours(run, page, first):
+            if size <= room and len(run) > 1 and _are_neighbours(run, page, first):
                 room -= size
                 lengths += map(sub, ends[1:], ends)
                 pieces.append(bytes((page.data or page.load(page))[ends[0]:ends[-1]]))

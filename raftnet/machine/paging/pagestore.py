@@ -4,13 +4,20 @@ A page keeps its bytes in memory until they are written, so a full or failing di
 page that cannot be read back raises StorageError. The node then stops without a reply, and its next
 start recovers the page.
 
+A page that is loaded a second time is probably read out of order. It then gets a checksum for each
+body, so that a body can be read alone from then on.
+
 The background work touches only `_unwritten`, the pages in it, `_written_bytes` and `failure`.
 """
 
+from array import array
 from collections import deque
 from collections.abc import Callable
+from functools import partial
+from itertools import pairwise
 from typing import Any, Protocol
 from weakref import ReferenceType, ref
+from zlib import crc32
 
 from raftnet.config import PagingConfig
 from raftnet.errors import StorageError
@@ -28,6 +35,9 @@ class Files(Protocol):
 
     def read(self, extent: Any) -> bytes:
         """Return the piece that was written there, verified. Raises StorageError."""
+
+    def read_part(self, extent: Any, start: int, size: int) -> bytes:
+        """Return a part of that piece, not verified; b"" after an error."""
 
     def prefetch(self, extents: list[Any]) -> None:
         """Have the system load these extents into its cache."""
@@ -90,6 +100,10 @@ class PageStore:
         """Read a page back, and keep it in memory for a while. Raises StorageError."""
         self._read_ahead(page)
         data = self._files.read(page.extent)
+        if page.was_loaded and page.read_body is None:
+            page.read_body = partial(self._read_body, array(
+                "I", [crc32(data[start:end]) for start, end in pairwise(page.ends)]))
+        page.was_loaded = True
         cached = self._cached
         self._cached_bytes += len(data)
         while cached and self._cached_bytes > self.cache_bytes:
@@ -100,6 +114,13 @@ class PageStore:
         cached.append((ref(page), len(data)))
         page.data = data
         return data
+
+    def _read_body(self, checksums: "array[int]", page: Page, number: int) -> bytes:
+        start, end = page.ends[number], page.ends[number + 1]
+        body = self._files.read_part(page.extent, start, end - start)
+        if len(body) == end - start and crc32(body) == checksums[number]:
+            return body
+        return self.load(page)[start:end]       # which reports the damage
 
     def _read_ahead(self, page: Page) -> None:
         """Prefetch the pages after this one, once half of the distance is not prefetched."""

@@ -119,8 +119,7 @@ class BodyReader:
 
     def take(self, piece: bytes, offset: int, length: int, queue: bytes,
              place: int = 0) -> tuple[Body, int]:
-        """Return the body that has this length field, and the offset after its bytes. Without the
-        name of a `queue`, a new body is not paged."""
+        """Return the body that has this length field, and the offset after its bytes."""
         if length >= REFERENCE:
             if length - REFERENCE >= len(self._bodies):
                 raise MalformedError("invalid snapshot: a message refers to an unknown body")
@@ -133,7 +132,7 @@ class BodyReader:
         if end > len(piece):
             raise MalformedError("invalid snapshot: a message is truncated")
         data = piece[offset:end]
-        body = self._pager.page_out(queue, data) if self._pager.is_paging and queue else data
+        body = self._pager.page_out(queue, data) if self._pager.is_paging else data
         if self._shares and length >= SHARED_BYTES_MIN:
             self._bodies.append(body)
         return body, end

@@ -155,7 +155,7 @@ class MessageLoader:
                 self._history, self._events = history, pack(history)
             events, origin = self._events, shared(origin)
         body, offset = self._bodies.take(piece, offset + _U32.size, take(_U32, piece, offset)[0],
-                                         b"" if where == _BEHIND else name, place)
+                                         name, place)
         if self._tells_sent:
             (sent_ms,) = take(_SENT, piece, offset)
             offset += _SENT.size

@@ -73,6 +73,7 @@ class PageTable:
             raise MalformedError("invalid snapshot: the bodies of a page are out of order")
         page = Page(_not_stored if self._pager.store is None else self._pager.store.load)
         page.data, page.ends = None, array("I", ends)
+        self._pager.adopt(page)
         self._rows.append((page, [None] * count, first_use))
         return end
 

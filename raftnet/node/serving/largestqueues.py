@@ -25,11 +25,7 @@ def _row(name: bytes, queue: Queue) -> tuple[int, int, int, int, bytes]:
     messages, size = queue.held(), queue.size_bytes + queue.away_bytes
     special = 0 if queue.by_id is None else queue.by_id.size
     ids = 0 if queue.dedup is None else len(queue.dedup)
-    in_memory = size
-    if size >= _PAGED_FROM * messages > 0:
-        # Large bodies are paged to disk, unless they are in a group or were sent with a delay.
-        unpaged = special if queue.groups else len(queue.delayed or ()) - queue.retrying
-        in_memory = size * unpaged // messages
+    in_memory = size if size < _PAGED_FROM * messages else 0
     return (in_memory + _MEMORY_PLAIN * messages + _MEMORY_SPECIAL * special + _MEMORY_ID * ids,
             size + _DISK_PLAIN * messages + _DISK_SPECIAL * special + _DISK_ID * ids,
             ids, messages, name)

@@ -44,7 +44,7 @@ def bytes_in_memory(machine):
 class Extent:
 
     def __init__(self, number, data):
-        self.number, self.data = number, data
+        self.number, self.data, self.size = number, data, len(data)
 
 
 class Scratch:
@@ -55,7 +55,7 @@ class Scratch:
     def __init__(self):
         self.live = weakref.WeakSet()       # the extents that are not freed
         self.written = []                   # the pieces
-        self.events = []                    # ("read" or "prefetch", number)
+        self.events = []                    # ("read", "part" or "prefetch", number)
         self.is_full = self.is_slow = False     # a slow one works only if somebody waits for it
         self._work = deque()
 
@@ -71,6 +71,10 @@ class Scratch:
     def read(self, extent):
         self.events.append(("read", extent.number))
         return extent.data
+
+    def read_part(self, extent, start, size):
+        self.events.append(("part", extent.number))
+        return extent.data[start:start + size]
 
     def prefetch(self, extents):
         self.events += [("prefetch", extent.number) for extent in extents]

@@ -59,6 +59,9 @@ class FileScratch:
         self._file.seek(extent[0])
         return self._file.read(extent[1])
 
+    def read_part(self, extent, start, size):
+        return self.read((extent[0] + start, size))
+
     def run(self, work):
         work()
 
