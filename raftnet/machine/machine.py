@@ -28,6 +28,7 @@ from raftnet.machine import bulkenqueue, cost
 from raftnet.machine.clients import keptleases
 from raftnet.machine.clients.keptleases import Done
 from raftnet.machine.clients.sessions import Session
+from raftnet.machine.compaction import Compactor
 from raftnet.machine.contents.kv import Change
 from raftnet.machine.cost import Runs
 from raftnet.machine.machinestate import SPARING_SINCE, MachineState
@@ -97,6 +98,7 @@ class Machine(MachineState):
         super().__init__(machine_config, wire_config, pager)
         self.executor.add_handlers(ShardOperations(self))
         self._internal_handlers = handlers_of(InternalCommands(self.executor))
+        self.compactor = Compactor(self.executor.queues.by_name, self.executor.pager)
         # Another thread uses it: nobody else may look at more than `applied_index`, `digest`,
         # `time_ms`, and how much there is (node/serving/figures.py). Who lends it takes it back.
         self.is_lent = False
@@ -134,11 +136,13 @@ class Machine(MachineState):
                 executor.index, pager = index, executor.pager
                 pager.unchecked_bytes_left -= len(data)
                 if pager.unchecked_bytes_left < 0:
-                    pager.check(executor.queues.by_name.values())
+                    self.compactor.check()
                 rest = self._apply_batch(data, applied, 0, work_max)
                 if rest:
                     self.unfinished, self._rest, self.is_lent = applied, (data, rest), True
                     return None
+                if self.compactor.sweep is not None:
+                    self.compactor.advance(len(data))
             elif entry.kind == EntryKind.MEMBERSHIP:
                 self._follow_version(entry)
         replies = applied.replies
@@ -153,6 +157,8 @@ class Machine(MachineState):
         data, rest = self._rest
         self._rest = b"", 0
         self._apply_batch(data, self.unfinished, rest, None)
+        if self.compactor.sweep is not None:
+            self.compactor.advance(len(data))
         return self.unfinished.changes
 
     # --- what the gateway asks

@@ -260,6 +260,8 @@ class Replica:
                 self._silent = log_silence(state, self._silent)
                 self._paging = log_paging(state, self._paging)
                 state.machine.executor.pager.retry_write()
+                if not state.machine.is_lent:
+                    state.machine.compactor.look()
 
     def next_deadline_ms(self) -> int:
         """When a deadline is reached, or now where something was left for the next turn."""
