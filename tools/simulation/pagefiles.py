@@ -58,6 +58,11 @@ class SimulatedPageFiles(PageFiles):
         self._counts[READ] += 1
         return data
 
+    def read_part(self, extent: Extent, start: int, size: int) -> bytes:
+        """As PageFiles.read_part."""
+        self._counts[READ] += 1
+        return super().read_part(extent, start, size)
+
     def prefetch(self, extents: list[Extent]) -> None:
         """As PageFiles.prefetch."""
         for extent in extents:
