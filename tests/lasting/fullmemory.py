@@ -5,7 +5,7 @@ back by snapshot. Then all are killed and started full: first from their logs, t
 No start may need more memory than running did. All that was acknowledged is there and can be taken,
 and then messages are welcome again. The same holds beside hundreds of clients that stand still.
 
-Most of the larger messages wait in one group, so they are not paged, not even after a restart.
+Most of the larger items are the values of keys, because large messages would be paged.
 """
 
 import os
@@ -29,7 +29,7 @@ ARGUMENTS = ["--snapshot-after", "16M", "--keep-log", "1M"]
 SIZES = (10, 1_000, 30_000, 1_000_000)      # of messages
 _PAGED_BYTES_MIN = PagingConfig().body_bytes_min
 _PLAIN_BYTES = 4 * MIB                      # come first, so that a peek has a reply of full size
-_GROUPED = "grouped"                        # a queue that the stalled clients do not peek at
+_PREFIX = "large/"
 _TOGETHER_BYTES = 500_000                   # sent at once, where they are small
 _PEAK_MAX = 1.1                             # of a start, in parts of what running took
 _TAKEN = 1_000                              # messages at a time
@@ -60,7 +60,7 @@ class FullMemoryRun:
         self._stalled_count = stalled_count
         # Of messages that must find room at any rate.
         self._some_bytes = ULIMIT_BYTES // (10 if stalled_count else 6)
-        self._sent: dict[int, int] = {}         # id -> checksum of what was acknowledged
+        self._sent: dict[int | str, int] = {}   # id or key -> checksum of what was acknowledged
 
     def run(self) -> None:
         """Everything."""
@@ -119,9 +119,9 @@ class FullMemoryRun:
                 messages = [self._chance.randbytes(size)
                             for _ in range(min(_TAKEN, max(1, _TOGETHER_BYTES // size)))]
                 is_plain = size < _PAGED_BYTES_MIN or sent_bytes < _PLAIN_BYTES
-                name, group = ("default", None) if is_plain else (_GROUPED, "all")
                 try:
-                    ids = client.queue(name).enqueue_batch(messages, group=group)
+                    ids = (client.queue().enqueue_batch(messages) if is_plain
+                           else _put(client, len(self._sent), messages))
                 except RefusedError as error:
                     if error.code != ErrorCode.FULL or most_bytes:
                         raise
@@ -152,8 +152,13 @@ class FullMemoryRun:
     def _drain(self, cluster: LocalCluster) -> None:
         """Take all: each message once, as it was sent."""
         with Client(cluster.addresses, _LIMIT_S) as client:
-            queue, grouped = client.queue(), client.queue(_GROUPED)
-            while messages := queue.dequeue_many(_TAKEN) or grouped.dequeue_many(_TAKEN):
+            queue = client.queue()
+            while items := client.kv_page(_PREFIX, limit=_TAKEN)[1]:
+                for key, _, value in items:
+                    if self._sent.pop(key.decode(), None) != crc32(value):
+                        raise FullMemoryFailure(f"the key {key!r} is not what was sent")
+                client.execute([{"delete": key.decode()} for key, _, _ in items])
+            while messages := queue.dequeue_many(_TAKEN):
                 for message in messages:
                     if self._sent.pop(message.id, None) != crc32(message.data):
                         raise FullMemoryFailure(f"message {message.id} is not what was sent, or "
@@ -163,6 +168,13 @@ class FullMemoryRun:
             wait_until(lambda: _accepts(client), _LIMIT_S, "messages are welcome again")
             queue.dequeue()
         self._say("drained, nothing is lost, and messages are welcome again")
+
+
+def _put(client: Client, first: int, values: list[bytes]) -> list[str]:
+    """Store all values or none, and return their keys."""
+    keys = [f"{_PREFIX}{number}" for number in range(first, first + len(values))]
+    client.execute([{"put": key, "value": value} for key, value in zip(keys, values, strict=True)])
+    return keys
 
 
 def _make_snapshots(cluster: LocalCluster) -> None:
