@@ -1,4 +1,4 @@
-"""Real nodes with a paged backlog: damaged scratch files, a full disk, signals, limits, backups.
+"""Real nodes with a paged backlog: damaged page files, a full disk, signals, limits, backups.
 
     python3 -m unittest tests.lasting.long_paging
 
@@ -20,12 +20,13 @@ from raftnet.errors import NoAnswerError, RefusedError
 from raftnet.wire.address import parse_address
 from tests.lasting import smalldisk
 from tests.lasting.fullmemory import Limited
-from tests.lasting.measures import MIB, peak_bytes, scratch_files
+from tests.lasting.measures import MIB, page_files, peak_bytes
 from tests.lasting.pagednodes import (
     BATCH,
     LIMIT_S,
     PagedCase,
     data_of,
+    directory_of,
     flip,
     truncate,
 )
@@ -91,17 +92,19 @@ class TestFullDisk(PagedCase):
         self.page("jobs", node)
         names = sorted(os.listdir(data))
         disk.fill()
-        with self.assertRaisesRegex(RefusedError, "cannot write a scratch file: No space left"):
+        with self.assertRaisesRegex(RefusedError, "cannot write: no space left"):
             self.client.snapshot(node.address)
         self.assertEqual(sorted(os.listdir(data)), names)
         self.assert_bodies(data_of(self.client.queue("jobs").peek(BATCH)), "jobs", 0, BATCH)
 
-        # A start needs space for its pages again, and here it finds only a part of that.
+        # No snapshot refers to the pages, so a start writes them again. Here only a part fits.
         node.kill()
+        for path in page_files(data):
+            os.remove(path)
         with open(os.path.join(disk.directory, "other"), "wb") as other:
             other.write(bytes(shutil.disk_usage(data).free - MIB))
         cluster.start(LIMIT_S)
-        wait_until(lambda: "No space left on device; new message bodies stay in memory"
+        wait_until(lambda: "free up disk space; new message bodies stay in memory"
                    in node.log_text(), LIMIT_S, "the node warns")
         self.assert_bodies(data_of(self.client.queue("jobs").peek(BATCH)), "jobs", 0, BATCH)
 
@@ -111,7 +114,7 @@ class TestFullDisk(PagedCase):
 
 
 class TestSignals(PagedCase):
-    def test_a_paging_node_stops_at_once_and_leaves_no_scratch_file(self):
+    def test_a_paging_node_stops_at_once_and_leaves_only_page_files(self):
         node = self.start(self.new_cluster(1))
         data = self.cluster.data_of(node.address)
         names = sorted(os.listdir(data))
@@ -123,7 +126,7 @@ class TestSignals(PagedCase):
             node.signal(number)
             self.assertEqual(node.wait(LIMIT_S), status, node.last_line())
             timelimits.at_most(f"paging: stop at {number.name}", time.monotonic() - began, 1, "s")
-            self.assertEqual(sorted(os.listdir(data)), names)
+            self.assertEqual(sorted(os.listdir(data)), sorted([*names, "pages-1"]))
             self.cluster.start(LIMIT_S)
         for number in statuses:
             self.assert_drains(number.name, 0, 3 * BATCH)
@@ -136,7 +139,7 @@ class FewDescriptors(NodeProcess):
 
 
 class TestDescriptors(PagedCase):
-    def test_connections_leave_a_descriptor_for_scratch_files(self):
+    def test_connections_leave_a_descriptor_for_page_files(self):
         cluster = self.new_cluster(1)
         cluster.nodes = [FewDescriptors(each.address, each.arguments, each.log_path)
                          for each in cluster.nodes]
@@ -157,7 +160,7 @@ class TestLargerThanMemory(PagedCase):
 
     def assert_holds_all(self, node):
         """Drain the backlog through this node, which must be the leader."""
-        self.assertTrue(scratch_files(node.pid))
+        self.assertTrue(page_files(directory_of(node)))
         with Client([node.address], LIMIT_S, redirect=False) as client:
             for first in range(0, LARGE_COUNT, 10):
                 taken = data_of(client.queue("large").dequeue_many(10))

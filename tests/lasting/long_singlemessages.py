@@ -146,7 +146,7 @@ class StateMachineTest(unittest.TestCase):
             del executor.queues.by_name[b"q"]
 
     def fill_paged(self, command):
-        """Fill the queue, and page its bodies to real scratch files."""
+        """Fill the queue, and page its bodies to real page files."""
         disk = Disk(self.enterContext(tempfile.TemporaryDirectory()))
         self.addCleanup(disk.close_all)
         self.machine.executor.pager = Pager(PagingConfig(), PageFiles(disk, is_temporary=True))

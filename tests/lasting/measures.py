@@ -3,9 +3,7 @@
 Of processes only on Linux, from /proc; `AVAILABLE` says whether that is there. Nothing here judges.
 """
 
-import contextlib
 import os
-import re
 import stat
 import time
 from dataclasses import dataclass, field
@@ -14,6 +12,8 @@ from raftnet.client.blocking.connection import Connection
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.endpoint import endpoint_of
 from raftnet.errors import RaftnetError
+from raftnet.storage.pagetable import file_number
+from raftnet.storage.snapshot import MADE_PREFIX
 from raftnet.wire.frames import Kind, encode_frame
 from tests.support.load import LoadThread
 
@@ -59,7 +59,8 @@ def cpu_seconds(pid: int) -> float:
 
 
 def files_of(directory: str) -> dict[str, tuple[int, int]]:
-    """Name -> (bytes, time of the last change in ns) of all files there now."""
+    """Name -> (bytes, time of the last change in ns) of all files there now. The holes in a page
+    file do not count."""
     found = {}
     with os.scandir(directory) as entries:
         for entry in entries:
@@ -67,7 +68,8 @@ def files_of(directory: str) -> dict[str, tuple[int, int]]:
                 status = entry.stat()
             except FileNotFoundError:
                 continue        # renamed or removed since the directory was read
-            found[entry.name] = status.st_size, status.st_mtime_ns
+            size = 512 * status.st_blocks if _is_page_file(entry.name) else status.st_size
+            found[entry.name] = size, status.st_mtime_ns
     return found
 
 
@@ -89,16 +91,19 @@ def nameless_bytes(pid: int) -> int:
     return total
 
 
-def scratch_files(pid: int) -> list[str]:
-    """Return a path under /proc for each of the process's scratch files. Linux shows "#" and the
-    inode number as their name, or a temporary name on file systems without O_TMPFILE."""
-    found = []
-    for number in os.listdir(f"/proc/{pid}/fd"):
-        path = f"/proc/{pid}/fd/{number}"
-        with contextlib.suppress(FileNotFoundError):        # closed meanwhile
-            if re.search(r"/(#\d+|tmp\w{8}) \(deleted\)$", os.readlink(path)):
-                found.append(path)
-    return found
+def page_files(directory: str) -> list[str]:
+    """Return the paths of the page files, with a lasting or a provisional name."""
+    return [os.path.join(directory, name) for name in sorted(os.listdir(directory))
+            if _is_page_file(name)]
+
+
+def _is_page_file(name: str) -> bool:
+    return file_number(name.removeprefix(MADE_PREFIX)) > 0
+
+
+def paged_bytes(directory: str) -> int:
+    """Return the disk space of the page files."""
+    return sum(size for name, (size, _) in files_of(directory).items() if _is_page_file(name))
 
 
 @dataclass(slots=True)

@@ -1,12 +1,14 @@
 """PagedCase: the base of tests with real nodes that page a backlog of a few MiB. Linux only."""
 
+import contextlib
+import glob
 import os
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from raftnet.client import Client
-from tests.lasting.measures import AVAILABLE, scratch_files
+from tests.lasting.measures import AVAILABLE
 from tools.processes import LocalCluster, wait_until
 
 LIMIT_S = 120.0
@@ -23,11 +25,16 @@ def data_of(messages):
     return [message.data for message in messages]
 
 
+def directory_of(node):
+    return node.arguments[node.arguments.index("--data") + 1]
+
+
 def find_paged(node, body):
-    """Return the path of the scratch file that holds this body, and its offset; or None."""
-    for path in scratch_files(node.pid):
-        if (offset := Path(path).read_bytes().find(body)) >= 0:
-            return path, offset
+    """Return the path of the page file that holds this body, and its offset; or None."""
+    for path in glob.glob(os.path.join(directory_of(node), "pages-*")):
+        with contextlib.suppress(FileNotFoundError):        # removed meanwhile
+            if (offset := Path(path).read_bytes().find(body)) >= 0:
+                return path, offset
     return None
 
 
@@ -45,7 +52,7 @@ def truncate(path, offset):
     os.truncate(path, offset + BODY_BYTES // 2)
 
 
-@unittest.skipUnless(AVAILABLE, "scratch files are found through /proc")
+@unittest.skipUnless(AVAILABLE, "nodes are measured through /proc")
 class PagedCase(unittest.TestCase):
     """After `start`, the queue "ballast" has used up the memory budget, so new bodies are paged."""
 
@@ -80,8 +87,8 @@ class PagedCase(unittest.TestCase):
             said = [line for line in node.log_text().splitlines() if not line.startswith("[")]
             node.start()
         self.assertEqual(len(said), 1, said)
-        self.assertIn(f"{self.cluster.data_of(node.address)}: a scratch file is damaged", said[0])
-        self.assertIn("no data is lost", said[0])
+        self.assertRegex(said[0], rf"{directory_of(node)}/pages-\d+\b.*: the page's checksum does "
+                                  "not match; check the disk, then restart the node")
         return result.result()
 
     def assert_bodies(self, found, name, start, stop):

@@ -1,12 +1,11 @@
-"""The copies of a topic's messages share their bodies: in memory and scratch files, in a snapshot,
+"""The copies of a topic's messages share their bodies: in memory and page files, in a snapshot,
 and after a restart from that snapshot."""
 
-import os
 import random
 from collections.abc import Callable
 
 from raftnet.client import Client
-from tests.lasting.measures import rss_bytes, scratch_files
+from tests.lasting.measures import paged_bytes, rss_bytes
 from tools.processes import LocalCluster, check_digests
 
 MESSAGES, MESSAGE_BYTES, SUBSCRIBERS = 1_000, 100 * 1024, 20
@@ -28,8 +27,9 @@ def check_shared_bodies(say: Callable[[str], None]) -> None:
 
         def check_growth(when: str) -> None:
             check_digests(cluster.wait_settled(_LIMIT_S).values())
-            check(f"growth {when}", [_held_bytes(node.pid) - before for node, before
-                                     in zip(cluster.nodes, empty, strict=True)], GROWTH_MAX)
+            check(f"growth {when}", [
+                rss_bytes(node.pid) + paged_bytes(cluster.data_of(node.address)) - before
+                for node, before in zip(cluster.nodes, empty, strict=True)], GROWTH_MAX)
 
         with Client(cluster.addresses, _LIMIT_S) as client:
             for name in names:
@@ -37,10 +37,8 @@ def check_shared_bodies(say: Callable[[str], None]) -> None:
             for number in range(MESSAGES):
                 client.queue("topic").enqueue(_body(number))
             check_growth("after publishing")
-            for address in cluster.addresses:
-                client.snapshot(address)
-        check("snapshots", [os.path.getsize(os.path.join(cluster.data_of(address), "snapshot"))
-                            for address in cluster.addresses], SNAPSHOT_MAX)
+            check("snapshots with their pages",
+                  [client.snapshot(address).size for address in cluster.addresses], SNAPSHOT_MAX)
         cluster.stop()
         cluster.start(_LIMIT_S)
         check_growth("after a restart")
@@ -49,10 +47,6 @@ def check_shared_bodies(say: Callable[[str], None]) -> None:
                 assert client.queue(name).size() == (MESSAGES, MESSAGES * MESSAGE_BYTES), name
             for number in range(MESSAGES):
                 assert client.queue(names[-1]).dequeue().data == _body(number), number
-
-
-def _held_bytes(pid: int) -> int:
-    return rss_bytes(pid) + sum(map(os.path.getsize, scratch_files(pid)))
 
 
 def _body(number: int) -> bytes:

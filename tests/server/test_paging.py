@@ -1,25 +1,25 @@
-"""A real node whose scratch files fail. The long form is tests/lasting/long_paging.py."""
+"""A real node whose page files fail. The long form is tests/lasting/long_paging.py."""
 
-import os
 import resource
 import unittest
 
-from tests.lasting.measures import scratch_files
+from tests.lasting.measures import page_files
 from tests.lasting.pagednodes import (
     BATCH,
     LIMIT_S,
     PagedCase,
     bodies,
     data_of,
+    directory_of,
     flip,
     wait_paged,
 )
 from tools.processes import wait_until
 
-WARNING = "cannot write a scratch file: Too many open files; new message bodies stay in memory"
+WARNING = "Too many open files; new message bodies stay in memory"
 
 
-class TestScratchFaults(PagedCase):
+class TestPageFaults(PagedCase):
     def test_a_damaged_page_stops_the_node_and_loses_nothing(self):
         node = self.start(self.new_cluster(1))
         flip(*self.page("jobs", node))
@@ -30,20 +30,18 @@ class TestScratchFaults(PagedCase):
     def test_pages_that_cannot_be_written_stay_in_memory_until_they_can(self):
         cluster = self.new_cluster(1, memory="128M")        # it pages from the fourth batch on
         node = self.start(cluster, ballast=1)
-        names = sorted(os.listdir(cluster.data_of(node.address)))
+        self.client.snapshot()      # from now on, new page files have their lasting names
         limits = resource.prlimit(node.pid, resource.RLIMIT_NOFILE)
         resource.prlimit(node.pid, resource.RLIMIT_NOFILE, (0, limits[1]))
         self.enqueue("jobs", 0, 4 * BATCH)
         wait_until(lambda: WARNING in node.log_text(), LIMIT_S, "the node warns")
         self.enqueue("jobs", 4 * BATCH, 5 * BATCH)
-        self.assertEqual(scratch_files(node.pid), [])
+        self.assertEqual(page_files(directory_of(node)), [])
 
         resource.prlimit(node.pid, resource.RLIMIT_NOFILE, limits)
         wait_paged(node, *bodies("jobs", 3 * BATCH, 3 * BATCH + 1))
         self.assert_drains("jobs", 0, 5 * BATCH)
         self.assertEqual(node.log_text().count(WARNING), 1)
-        node.kill()
-        self.assertEqual(sorted(os.listdir(cluster.data_of(node.address))), names)
 
 
 if __name__ == "__main__":
