@@ -5,12 +5,13 @@ the checksums of a file that contains the pages, so making a snapshot reads no p
 """
 
 import functools
+import os
 import re
 import struct
 from typing import TYPE_CHECKING, NamedTuple
 from zlib import crc32
 
-from raftnet.errors import CorruptFileError, DamagedError
+from raftnet.errors import CorruptFileError, DamagedError, StorageError
 
 if TYPE_CHECKING:
     from raftnet.storage.disk import Disk
@@ -41,11 +42,19 @@ def file_number(name: str) -> int:
     return int(found[1]) if (found := _NAME.fullmatch(name)) else 0
 
 
-def open_file(disk: "Disk", number: int) -> int:
+def refuse_page_file(path: str) -> None:
+    """Raise StorageError if a path that a user gave, and that could not be read, is a page file."""
+    if re.search(rf"\b{_NAME.pattern}$", path) and os.path.isfile(path):
+        raise StorageError(f"{path}: a page file holds only message bodies, and cannot be read "
+                           "alone: use the whole data directory, or a backup")
+
+
+def open_file(disk: "Disk", number: int, prefix: str = "", advice: str = "") -> int:
     """Open a page file that a snapshot refers to. Raises DamagedError if it is missing."""
-    name = file_name(number)
+    name = prefix + file_name(number)
     if not disk.exists(name):
-        raise DamagedError(f"{disk.path(name)}: the file is missing, but the snapshot needs it")
+        raise DamagedError(f"{disk.path(name)}: the file is missing, but the snapshot needs it"
+                           + advice)
     return disk.open(name, make=False)
 
 

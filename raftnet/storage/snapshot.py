@@ -54,6 +54,7 @@ FOOTER = struct.Struct(">QI8s")     # offset of the page table, checksum of the 
 FOOTER_MAGIC = b"RN-PAGES"
 _PAGE_END = b"\0"                   # follows each page, so that no message can imitate the footer
 _TABLE_BYTES = 3_000 * pagetable.ROW.size       # of one block
+_COPY_ADVICE = ": use a copy of the whole data directory, or a file made by the backup command"
 
 
 class SnapshotHeader(NamedTuple):
@@ -114,6 +115,11 @@ def encode_end(offset: int, checksum: int) -> bytes:
     """The end mark that begins at `offset`; `checksum` is that of all before it."""
     lead = END.pack(0, offset + END_BYTES, 0)[:-4]
     return lead + _CRC.pack(crc32(lead, checksum))
+
+
+def page_prefix(name: str) -> str:
+    """Return what precedes the names of a snapshot's page files, such as "damaged-1."."""
+    return name.removesuffix(SNAPSHOT_NAME) if name.endswith("." + SNAPSHOT_NAME) else ""
 
 
 def _page_head(place: Place, offset: int, header_checksum: int) -> bytes:
@@ -302,13 +308,13 @@ class SnapshotFile:
 
     def page_pieces(self) -> Iterator[bytes]:
         """Yield the remaining pieces of the complete form, each verified. Raises DamagedError."""
-        for place, data in self._read_pages(self.pages):
-            path = self._disk.path(pagetable.file_name(place.file))
+        for place, data in self._read_pages(self.pages, _COPY_ADVICE):
+            path = self._disk.path(page_prefix(self.name) + pagetable.file_name(place.file))
             yield pagetable.verified(data, place, path) + _PAGE_END
 
-    def _read_pages(self, places: list[Place]) -> Iterator[tuple[Place, bytes]]:
+    def _read_pages(self, places: list[Place], advice: str = "") -> Iterator[tuple[Place, bytes]]:
         for number, run in groupby(places, attrgetter("file")):
-            handle = pagetable.open_file(self._disk, number)
+            handle = pagetable.open_file(self._disk, number, page_prefix(self.name), advice)
             try:
                 for place in run:
                     yield place, self._disk.read_at(handle, place.offset, place.size)

@@ -9,7 +9,7 @@ import os
 from collections.abc import Callable
 
 from raftnet.config import Config
-from raftnet.errors import StorageError
+from raftnet.errors import CorruptFileError, StorageError
 from raftnet.machine.machine import Machine
 from raftnet.machine.paging.pager import Pager
 from raftnet.machine.sharding.table import RESTORED_TEXT
@@ -20,6 +20,7 @@ from raftnet.storage.disk import Disk
 from raftnet.storage.logfile import LOG_NAME
 from raftnet.storage.numbering import Numbering, choose_numbering
 from raftnet.storage.pagefiles import PageFiles
+from raftnet.storage.pagetable import refuse_page_file
 from raftnet.storage.snapshot import SNAPSHOT_NAME, SnapshotFile
 from raftnet.storage.store import Image, Report, Store
 
@@ -39,6 +40,9 @@ def restore(disk, path: str, address: str, make_node_id: Callable[[], int], conf
     try:
         _restore(disk, os.path.abspath(path), address, make_node_id, config, report, warn,
                  Pager(config.paging, PageFiles(temporary, is_temporary=True), must_write=True))
+    except CorruptFileError:
+        refuse_page_file(path)
+        raise
     finally:
         temporary.close_all()
 
