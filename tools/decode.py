@@ -5,7 +5,7 @@
     python3 tools/decode.py log PATH            every record of a log; PATH: file or data directory
     python3 tools/decode.py log PATH --at INDEX     the replicated state at that entry
     python3 tools/decode.py log PATH --message ID   one message's life
-    python3 tools/decode.py snapshot PATH       a snapshot's header, and the state in it
+    python3 tools/decode.py snapshot PATH       a snapshot's header, page table and state
     python3 tools/decode.py meta PATH           term and vote, and whose directory it is
 
 Rules: reads only, so a running node's files may be looked at; damage is named with its offset and
@@ -21,6 +21,7 @@ from collections.abc import Iterator
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 from raftnet.errors import FrameError, RaftnetError
+from raftnet.storage.pagetable import refuse_page_file
 from tools.decoding.filetext import log_lines, meta_lines
 from tools.decoding.frametext import StreamDecoder
 from tools.decoding.messagelife import message_lines
@@ -42,12 +43,13 @@ Print protocol frames and a node's data files as text.
   log PATH                print every record of a log
   log PATH --at INDEX     print the replicated state after that entry
   log PATH --message ID   print the history of one message
-  snapshot PATH           print a snapshot's header and the state it contains
+  snapshot PATH           print a snapshot's header, page table and state
   meta PATH               print the term and vote, and the node's identity if
                           PATH is a data directory
 
 PATH is a data directory or the file itself. The node may be running.
-`snapshot` also reads backups.
+`snapshot` also reads backups. A node's own snapshot may refer to the page files
+beside it (pages-N), so copy the whole directory to decode it elsewhere.
 """
 _EPILOG = """\
 examples:
@@ -86,7 +88,7 @@ def main(argv: list[str]) -> int:
     parser.add_argument("--message", metavar="ID", type=_number, help="id of the message, as "
                         "printed by enqueue")
     parser.add_argument("--all", action="store_true",
-                        help="print all messages and sessions, not only the first few")
+                        help="print all messages, sessions and pages, not only the first few")
     parser.add_argument("words", metavar="FILE", nargs="*", help=argparse.SUPPRESS)
     arguments = parser.parse_intermixed_args(argv)
     words = arguments.words
@@ -102,7 +104,7 @@ def main(argv: list[str]) -> int:
     if not words and not arguments.hex and sys.stdin.isatty():
         parser.error("frames are binary: pipe them in, name a FILE, or type them with --hex")
     try:
-        return _show(_lines(arguments))
+        return _show(_explained(_lines(arguments), words[-1] if words else ""))
     except OSError as error:
         if isinstance(error, BrokenPipeError):
             # the interpreter would complain once more at its end
@@ -133,6 +135,15 @@ def _lines(arguments: argparse.Namespace) -> Iterator[str]:
     if arguments.message:
         return message_lines(path, arguments.message, arguments.at)
     return state_lines(path, arguments.at, arguments.all) if arguments.at else log_lines(path)
+
+
+def _explained(lines: Iterator[str], path: str) -> Iterator[str]:
+    """The same lines; if they fail because `path` is a page file, the error says so."""
+    try:
+        yield from lines
+    except RaftnetError:
+        refuse_page_file(path)
+        raise
 
 
 def _show(lines: Iterator[str]) -> int:

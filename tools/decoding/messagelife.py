@@ -52,7 +52,7 @@ def message_lines(path: str, message_id: int, index: int | None) -> Iterator[str
                                f"{life.other} used that number for the new position of another "
                                "message")
         yield f"message {message_id}" + (
-            "" if life.message is None else f" {describe_bytes(life.message)}")
+            "" if life.message is None else f" {describe_bytes(bytes(life.message))}")
         for event in (*life.events, *life.now(rebuilt)):
             yield INDENT + event
         yield from certainty_lines(rebuilt)

@@ -2,16 +2,20 @@
 
 Rules: nothing is made, changed or locked. A running node replaces its files by renaming: so log and
 snapshot are opened at a moment when both were the current ones, and stay readable. Each is read up
-to the size that it had then. The methods are those of raftnet/storage/disk.py that reading needs.
+to the size that it had then. Page files are opened when they are needed. The node may free their
+pages once it has replaced the snapshot; the error then says to retry. The methods are those of
+raftnet/storage/disk.py that reading needs.
 """
 
+import contextlib
 import os
 import sys
 import time
 
-from raftnet.errors import StorageError
+from raftnet.errors import DamagedError, StorageError
 from raftnet.storage.logfile import LOG_NAME
-from raftnet.storage.snapshot import SNAPSHOT_NAME
+from raftnet.storage.pagetable import file_number
+from raftnet.storage.snapshot import SNAPSHOT_NAME, page_prefix
 
 PROGRESS_S = 2.0            # between two lines about something that takes long
 _FLAGS = os.O_RDONLY | getattr(os, "O_BINARY", 0)       # of Windows
@@ -50,9 +54,10 @@ class ReadOnlyDisk:
         self._progress = progress
         self._files: dict[str, tuple[int, int]] = {}    # by name: its descriptor and size
         self._handles: dict[int, str] = {}
+        self._page_path = ""                            # of the page file that was last needed
         for _ in range(_OPEN_TRIES):
             self._open_all()
-            if self._are_current():
+            if all(map(self._is_current, names)):
                 return
             self.close_all()
         raise StorageError(f"{directory}: the node kept replacing its files while they were being "
@@ -61,39 +66,48 @@ class ReadOnlyDisk:
     def __enter__(self) -> "ReadOnlyDisk":
         return self
 
-    def __exit__(self, *_) -> None:
+    def __exit__(self, _kind, error: BaseException | None, _traceback) -> None:
+        was_freed = (isinstance(error, DamagedError) and self._page_path
+                     and str(error).startswith(self._page_path)
+                     and not self._is_current(SNAPSHOT_NAME))
         self.close_all()
+        if was_freed:
+            raise StorageError(f"{self._page_path}: the node replaced its snapshot and freed pages "
+                               "that were still to be read; retry, or stop the node first")
 
     def _open_all(self) -> None:
         for place, name in enumerate(self._names):
             try:
-                descriptor = os.open(self.path(name), _FLAGS)
+                self._open(name)
             except FileNotFoundError:
-                if place:
-                    continue
-                raise
-            self._files[name] = descriptor, os.fstat(descriptor).st_size
+                if not place:
+                    raise
 
-    def _are_current(self) -> bool:
-        """Whether each name still stands for the file that was opened."""
-        for name in self._names:
-            try:
-                found = os.stat(self.path(name))
-            except FileNotFoundError:
-                if name in self._files:
-                    return False
-                continue
-            if name not in self._files or not os.path.samestat(found, os.fstat(
-                    self._files[name][0])):
-                return False
-        return True
+    def _open(self, name: str) -> None:
+        descriptor = os.open(self.path(name), _FLAGS)
+        self._files[name] = descriptor, os.fstat(descriptor).st_size
+
+    def _is_current(self, name: str) -> bool:
+        """Whether the name still stands for the file that was opened."""
+        try:
+            found = os.stat(self.path(name))
+        except FileNotFoundError:
+            return name not in self._files
+        return name in self._files and os.path.samestat(found, os.fstat(self._files[name][0]))
 
     def path(self, name: str) -> str:
         """Of a file, for messages."""
+        if file_number(name):
+            name = page_prefix(self._names[SNAPSHOT_NAME]) + name
         return os.path.join(self.directory, self._names.get(name, name))
 
     def exists(self, name: str) -> bool:
-        """Whether the file was there when all were opened."""
+        """Whether the file was there when all were opened; for a page file, when it is needed."""
+        if file_number(name):
+            self._page_path = self.path(name)
+            if name not in self._files:
+                with contextlib.suppress(FileNotFoundError):
+                    self._open(name)
         return name in self._files
 
     def open(self, name: str, make: bool = False) -> int:

@@ -15,6 +15,7 @@ from raftnet.machine.describe import MESSAGES_SHOWN, describe_state
 from raftnet.node.snapshots.rebuild import Rebuilt, load_machine, rebuild
 from raftnet.raft.entry import Entry
 from raftnet.report.entries import describe_membership
+from raftnet.storage.pagetable import file_name
 from raftnet.storage.snapshot import SNAPSHOT_NAME, SnapshotFile
 from tools.decoding.readonlydisk import Progress, open_data, open_snapshot
 
@@ -32,17 +33,34 @@ def state_lines(path: str, index: int, everything: bool) -> Iterator[str]:
 
 
 def snapshot_lines(path: str, everything: bool) -> Iterator[str]:
-    """What a snapshot's header says, and the state in it, verified. Raises CorruptFileError, and
+    """A snapshot's header, its page table and its state, verified. Raises DamagedError, and
     StorageError where it is of another version."""
     with open_snapshot(path, Progress()) as disk:
         snapshot = SnapshotFile.open(disk, SNAPSHOT_NAME)
         meta = snapshot.meta
-        yield (f"header: {snapshot.path}, {meta.size} bytes, checksum {meta.checksum:08x}, cluster "
-               f"{snapshot.cluster_id.hex()}")
+        yield (f"header: {snapshot.path}, {snapshot.file_bytes} bytes, checksum "
+               f"{meta.checksum:08x}, cluster {snapshot.cluster_id.hex()}")
         yield f"up to entry {meta.index} of term {meta.term}, digest {meta.digest:08x}"
         yield f"since entry {meta.membership_index}: {describe_membership(meta.membership)}"
+        yield from _table_lines(snapshot, everything)
         machine = load_machine(snapshot, Config())
         yield from describe_state(machine, None if everything else MESSAGES_SHOWN)
+
+
+def _table_lines(snapshot: SnapshotFile, everything: bool) -> Iterator[str]:
+    """The page table, if the snapshot refers to page files."""
+    if not (places := snapshot.pages):
+        return
+    names = ", ".join(map(file_name, sorted({place.file for place in places})))
+    yield (f"page table: {len(places)} pages with {sum(place.size for place in places)} bytes in "
+           f"{names}; the header's checksum is that of a backup, which has {snapshot.meta.size} "
+           "bytes")
+    shown = places if everything else places[:MESSAGES_SHOWN]
+    for number, place in enumerate(shown):
+        yield (f"    page {number}: {file_name(place.file)} offset {place.offset} bytes "
+               f"{place.size} checksum {place.checksum:08x}")
+    if len(places) > len(shown):
+        yield f"    ... ({len(places) - len(shown)} more)"
 
 
 def certainty_lines(rebuilt: Rebuilt) -> Iterator[str]:
