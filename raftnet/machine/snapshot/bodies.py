@@ -26,8 +26,8 @@ ROW_WEIGHT = 32             # a packed row counts as this many bytes of a piece,
 
 class BodyWriter:
     """The large bodies that one snapshot contains so far. With `reads_pages`, all bodies are
-    compared by a digest of their bytes, so paged ones need not stay in memory. With `extents`, it refers
-    to written pages, and appends their extents."""
+    compared by a digest of their bytes, so paged ones need not stay in memory. With `extents`,
+    it refers to written pages, and appends their extents."""
 
     def __init__(self, state_version: int, reads_pages: bool = False,
                  extents: list[Any] | None = None) -> None:

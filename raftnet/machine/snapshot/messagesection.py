@@ -229,7 +229,8 @@ class MessageLoader:
             if not self._run:
                 break
             self._pass_plain(place)
-        self._queue.put_expiring((places, bodies, expires, sent), priority, self._bodies.taken_bytes)
+        rows = places, bodies, expires, sent
+        self._queue.put_expiring(rows, priority, self._bodies.taken_bytes)
         self._compact[priority] = self._level(priority).special
         self._order = _COMPACT, priority, places[-1]
         return end

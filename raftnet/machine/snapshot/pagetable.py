@@ -45,7 +45,7 @@ class PageTable:
         """Return the bodies, their total size, and the offset after the new pages' descriptions.
         Equal references give the same object, so the copies of a topic share it."""
         found: list[PagedBody] = []
-        rows, new, size, first, end = self._rows, object.__new__, 0, 0, 0
+        rows, size, first, end = self._rows, 0, 0, 0
         for reference in references:
             if not first <= reference < end:
                 if reference >> 8 == len(rows) + 1:
@@ -58,8 +58,7 @@ class PageTable:
                     raise MalformedError("invalid snapshot: a message refers to an unknown body")
             number = reference - first
             if (body := bodies[number]) is None:
-                body = bodies[number] = new(PagedBody)      # twice as fast as the constructor
-                body.page, body.number = page, number
+                body = bodies[number] = PagedBody(page, number)
             size += ends[number + 1] - ends[number]
             found.append(body)
         return found, size, offset

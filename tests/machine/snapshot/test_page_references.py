@@ -80,7 +80,7 @@ class ReferencesCase(PagingCase):
         self.fine(queuecommands.encode_lease(b"q", HOUR_MS, 2))
 
     def copies(self):
-        """Return a copy for each way of getting the pages, and check that their states are equal."""
+        """Return a copy for each way of getting the pages, after checking its state."""
         copies = [copy_with_pages(self.machine, pager, adopts)[0] for pager, adopts in (
             (new_pager(Scratch()), True), (new_pager(Scratch()), False), (None, False))]
         for copy in copies:
@@ -103,6 +103,14 @@ class RoundTripTest(ReferencesCase):
         self.assertTrue(loader.finish().executor.pager.has_pages)
         self.assertEqual((files.events, files.written), ([], []))
         self.copies()
+
+    def test_messages_with_a_ttl_from_before_paging_stay_first(self):
+        PagingCase.begin(self)
+        for first in range(0, 60, 10):
+            self.send(*bodies(10, first), ttl_ms=HOUR_MS)
+        self.machine, count = copy_with_pages(self.machine, new_pager(Scratch(), share_bytes=0))
+        self.assertGreater(count, 0)
+        self.assertEqual(self.dequeue(60), bodies(60))
 
     def test_unwritten_pages_are_contained(self):
         self.scratch.is_full = True
