@@ -18,7 +18,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from zlib import crc32
 
-from raftnet.errors import DiskFullError, StorageError
+from raftnet.errors import DamagedError, DiskFullError, StorageError
 from raftnet.storage.disk import Disk
 from raftnet.storage.pagetable import (
     SUSPECT_NAME,
@@ -161,7 +161,7 @@ class PageFiles:
         return self.read_place(extent.place)
 
     def read_place(self, place: Place) -> bytes:
-        """Return a page that is alive or pinned. After an error, the node must stop."""
+        """Return a page that is alive or pinned. Raises DamagedError: the node must stop."""
         disk, file = self._disk, self._files[place.file]
         try:
             return verified(disk.read_at(file.handle, place.offset, place.size), place,
@@ -170,7 +170,7 @@ class PageFiles:
             with contextlib.suppress(StorageError):     # else the next failed read tries again
                 if file.name:
                     disk.close(disk.open(SUSPECT_NAME))
-            raise StorageError(f"{error}; check the disk, then restart the node, which recovers "
+            raise DamagedError(f"{error}; check the disk, then restart the node, which recovers "
                                "the data from its log or from the other members") from error
 
     def read_part(self, extent: Extent, start: int, size: int) -> bytes:

@@ -6,7 +6,7 @@ from dataclasses import replace
 from unittest import mock
 
 from raftnet.config import PagingConfig
-from raftnet.errors import CorruptFileError, StorageError
+from raftnet.errors import CorruptFileError, DamagedError, StorageError
 from raftnet.machine.snapshot.state import encode_state
 from raftnet.node.snapshots.rebuild import load_machine
 from raftnet.storage.pagetable import SUSPECT_NAME, file_number
@@ -144,6 +144,15 @@ class TestPages(BacklogCase):
         Store.set_aside(self.node.disk, [], bytes(16))
         self.assertEqual([name for name in self.node.disk.list() if "pages" in name],
                          ["damaged-1.pages-1"])
+
+    def test_a_fork_that_cannot_read_a_page_stops_the_node(self):
+        """Before state version 5, it reads all pages. Any other error would leave the node running
+        with a log that is never compacted."""
+        with mock.patch("raftnet.node.state.STATE_VERSION", 4):
+            self.start(log_bytes_min=NEVER)
+        self.fill()
+        self.node.disk.spoil("snapshot.made-pages-1", 30_000)
+        self.assertRaisesRegex(DamagedError, "pages-1: damaged at byte", self.take)
 
     def test_damage_outside_the_snapshot_is_repaired_from_the_log(self):
         self.start(log_bytes_min=NEVER)
