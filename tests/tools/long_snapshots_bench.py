@@ -26,19 +26,24 @@ class _Case(unittest.TestCase):
     def at_least(self, name: str, line: dict, figure: str, limit: float) -> None:
         timelimits.at_least(_name(name, line, figure), line["ratios"][figure], limit)
 
-
-def _name(name: str, line: dict, figure: str) -> str:
-    return (f"{name}: {figure} of {line[figure]:,}, relative to {line['against'][figure]:,} in "
-            f"{COMMIT}")
-
-
-class SnapshotsTest(_Case):
     def measure(self, kind: str, nodes: int = 1, **ratios_max: float) -> dict:
         line = self.lines(f"--work snapshots --runs 3 --kinds {kind}", nodes)[kind]
         for figure, limit in ratios_max.items():
             timelimits.at_most(_name(kind, line, figure), line["ratios"][figure], limit)
         return line
 
+    def measure_alone(self, kind: str, runs: int) -> dict:
+        """For limits that do not refer to the release."""
+        words = f"--local 1 --work snapshots --runs {runs} --kinds {kind}"
+        return bench_lines(self, *words.split())[kind]
+
+
+def _name(name: str, line: dict, figure: str) -> str:
+    return (f"{name}: {figure} of {line[figure]:,}, relative to {line['against'][figure]:,} in "
+            f"{COMMIT}")
+
+
+class OperationsTest(_Case):
     def test_puts(self):
         self.measure("put", 3, node_cpu_us_per_op=0.55)
 
@@ -48,6 +53,17 @@ class SnapshotsTest(_Case):
     def test_keys(self):
         self.measure("keys", 3, store_s=0.6)
 
+    def test_groups(self):
+        self.at_least("groups", self.measure("groups", full_memory_mib=0.5), "drained_per_s", 0.7)
+
+    def test_fork(self):
+        line = self.measure_alone("fork", runs=1)
+        timelimits.at_least("fork: memory of the node", line["full_memory_mib"], 954, "MiB")
+        timelimits.at_most(f"fork: pause of the event loop ({line['longest_pause_ms']} ms between "
+                           "two answers)", line["fork_ms"], 50, "ms")
+
+
+class BacklogTest(_Case):
     def test_backlog(self):
         for kind in ("plain", "ttl"):
             line = self.measure(kind, restart_cpu_s=0.4, join_cpu_s=1)
@@ -56,7 +72,7 @@ class SnapshotsTest(_Case):
                                    line[figure] / line["bodies_mib"], limit)
 
     def test_traffic(self):
-        line = self.measure("traffic")
+        line = self.measure_alone("traffic", runs=3)
         for figure, limit in (("cpu_s", 1.15), ("written_mib", 1.4)):
             beside, alone = line[f"beside_{figure}"], line[f"alone_{figure}"]
             timelimits.at_most(f"traffic: {figure} of {beside:,} beside a backlog, relative to "
@@ -64,15 +80,6 @@ class SnapshotsTest(_Case):
 
     def test_replay(self):
         self.measure("replay", restart_cpu_s=0.2)
-
-    def test_groups(self):
-        self.at_least("groups", self.measure("groups", full_memory_mib=0.5), "drained_per_s", 0.7)
-
-    def test_fork(self):
-        line = bench_lines(self, "--local", "1", "--work", "snapshots", "--kinds", "fork")["fork"]
-        timelimits.at_least("fork: memory of the node", line["full_memory_mib"], 954, "MiB")
-        timelimits.at_most(f"fork: pause of the event loop ({line['longest_pause_ms']} ms between "
-                           "two answers)", line["fork_ms"], 50, "ms")
 
 
 class RatesTest(_Case):
