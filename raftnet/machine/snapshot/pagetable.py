@@ -8,7 +8,7 @@ body while the state is loaded.
 import struct
 from array import array
 from collections.abc import Sequence
-from itertools import pairwise
+from itertools import islice, pairwise, repeat
 from operator import itemgetter
 from typing import Any
 from weakref import ref
@@ -46,9 +46,9 @@ class PageTable:
         Equal references give the same object, so the copies of a topic share it."""
         found: list[PagedBody] = []
         rows, size, first, end = self._rows, 0, 0, 0
-        for reference in references:
+        for reference in (rest := iter(references)):
             if not first <= reference < end:
-                if reference >> 8 == len(rows) + 1:
+                if is_new := reference >> 8 == len(rows) + 1:
                     offset = self._add(piece, offset, (queue, places[len(found)]))
                 if not 1 <= reference >> 8 <= len(rows):
                     raise MalformedError("invalid snapshot: a message refers to an unknown page")
@@ -56,6 +56,13 @@ class PageTable:
                 ends, first = page.ends, reference & ~255
                 if reference >= (end := first + len(bodies)):
                     raise MalformedError("invalid snapshot: a message refers to an unknown body")
+                if is_new and references[len(found):len(found) + len(bodies)] == [
+                        *range(first, end)]:        # the whole page in order, as in a backlog
+                    bodies[:] = whole = list(map(PagedBody, repeat(page), range(len(bodies))))
+                    found += whole
+                    size += ends[-1]
+                    next(islice(rest, len(whole) - 1, len(whole) - 1), None)     # skips them
+                    continue
             number = reference - first
             if (body := bodies[number]) is None:
                 body = bodies[number] = PagedBody(page, number)

@@ -106,9 +106,10 @@ class RoundTripTest(ReferencesCase):
 
     def test_messages_with_a_ttl_from_before_paging_stay_first(self):
         PagingCase.begin(self)
-        for first in range(0, 60, 10):
-            self.send(*bodies(10, first), ttl_ms=HOUR_MS)
-        self.machine, count = copy_with_pages(self.machine, new_pager(Scratch(), share_bytes=0))
+        self.send(*bodies(10), ttl_ms=HOUR_MS)
+        self.fill_share()
+        self.send(*bodies(50, 10), ttl_ms=HOUR_MS)
+        self.machine, count = copy_with_pages(self.machine, new_pager(Scratch()))
         self.assertGreater(count, 0)
         self.assertEqual(self.dequeue(60), bodies(60))
 
