@@ -12,11 +12,12 @@ two that cannot be compared are ever in one set: no two messages have the same p
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
+from itertools import chain
 from typing import Any
 
 CHUNK_ITEMS_MAX = 512                           # about sqrt of as many as a machine may hold
 _JOINED_ITEMS_MAX = CHUNK_ITEMS_MAX // 2        # two neighbours with no more become one
-_SPARSE = 16            # one item in so many is better removed by itself
+_SPARSE = 16            # one item in so many is better added or removed by itself
 
 
 class SortedSet:
@@ -96,6 +97,22 @@ class SortedSet:
         for at in range(room, len(items), CHUNK_ITEMS_MAX):
             self._chunks.append(items[at:at + CHUNK_ITEMS_MAX])
             self._firsts.append(items[at])
+        self.size += len(items)
+
+    def merge(self, items: list[bytes]) -> None:
+        """`add` new items that are in order, each once. Quick if they are close to each other."""
+        if not items:
+            return
+        start, end = (max(bisect_right(self._firsts, items[at]), 1) for at in (0, -1))
+        if (not self._chunks or items[0] > self._chunks[-1][-1]
+                or _SPARSE * len(items) < CHUNK_ITEMS_MAX * (end - start + 1)):
+            self.add_rising(items)
+            return
+        merged = sorted(chain(*self._chunks[start - 1:end], items))
+        count = -(-len(merged) // CHUNK_ITEMS_MAX)
+        size = -(-len(merged) // count)
+        self._chunks[start - 1:end] = [merged[at:at + size] for at in range(0, len(merged), size)]
+        self._firsts[start - 1:end] = merged[::size]
         self.size += len(items)
 
     def _split(self, which: int, at: int) -> tuple[list[bytes], int, int]:

@@ -83,7 +83,7 @@ class KeyValue:
         versions = range(self.version + 1, self.version + 1 + len(keys))
         items = list(map(Item, values, versions, expiries_ms))
         replaced = self.by_key.swap_all(keys, items)
-        self.names.add_rising(sorted([key for key, old in zip(keys, replaced) if old is None]))
+        self.names.merge(sorted([key for key, old in zip(keys, replaced) if old is None]))
         if self._deadlines.size or any(expiries_ms):
             for key, before, item in zip(keys, replaced, items):
                 if before is not None and before.expires_ms:

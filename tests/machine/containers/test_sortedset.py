@@ -29,6 +29,15 @@ class SortedSetTest(unittest.TestCase):
         self.assertEqual(list(names.from_prefix(b"")), [])
         self.assertEqual(list(names.from_prefix(b"x", b"xx")), [])
 
+    def test_runs_are_merged_anywhere_whether_dense_or_sparse(self):
+        chance, names, present = random.Random(1), SortedSet(), set()
+        for first in [9_000, 1] + [chance.randrange(1, 12_000) for _ in range(40)]:
+            step, count = chance.choice((1, 3, 90)), chance.choice((1, 40, 700))
+            run = sorted(set(range(first, first + step * count, step)) - present)
+            present.update(run)
+            names.merge([b"%06d" % number for number in run])
+            self.check(names, [b"%06d" % number for number in sorted(present)])
+
     def test_twice_is_once(self):
         names = SortedSet()
         for name in (b"b", b"a", b"b", b"a", b"a"):
