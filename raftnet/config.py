@@ -163,6 +163,7 @@ class SnapshotConfig:
 
     log_bytes_min: int = 64 * MIB           # a smaller log is left alone
     log_per_snapshot: int = 2               # else: larger than so many times the last snapshot
+    paged_message_bytes: int = 80           # each counts as so much of that snapshot
     commands_max: int = 500_000             # or after so many commands, to keep a replay short
     tail_bytes: int = 16 * MIB              # of the log kept below a snapshot, for slow followers
     held_log_bytes_max: int = 1024 * MIB    # while a follower installs, the log is cut above this

@@ -20,7 +20,7 @@ from tools.processes import HOST, LocalCluster, NodeProcess, free_ports, wait_un
 
 WAIT_S = 300.0
 POLL_S = 0.02
-_QUIET_S = 1.0              # without a snapshot or a compaction, before the next step
+_QUIET_S = 1.5              # without a snapshot or a compaction, before the next step
 _SNAPSHOT_BYTES = 32 * MIB  # less data causes no snapshot to wait for
 
 

@@ -80,6 +80,7 @@ def draw_config(seed: int) -> Config:
 
     snapshot.log_bytes_min = chosen.randint(2 * KIB, chosen.choice((4, 12, 40)) * KIB)
     snapshot.log_per_snapshot = chosen.randint(0, 2)
+    snapshot.paged_message_bytes = 0        # the rules compare the log with the snapshot's file
     snapshot.tail_bytes = chosen.choice((0, chosen.randint(0, 4 * KIB)))
     snapshot.held_log_bytes_max = small(snapshot.log_bytes_min, 64 * KIB, 4 * MIB)
     snapshot.slice_bytes = small(100, 4 * KIB, 256 * KIB)

@@ -11,8 +11,8 @@ from raftnet.machine.snapshot.state import PAGES_SINCE
 from raftnet.node.state import NodeState
 from raftnet.storage.snapshot import SnapshotFile
 
-_QUIET_BYTES = 64 << 10     # of new pages between two updates
-_QUIET_PARTS = 4            # a quiet node takes the snapshot at this part of --snapshot-after
+_QUIET_BYTES = 64 << 10     # of log between two updates
+_QUIET_PARTS = 4            # a quiet node takes the snapshot so many times earlier
 
 
 class Backlog:
@@ -22,7 +22,7 @@ class Backlog:
         self._state = state
         self._config = state.config.snapshot
         self._saved_bytes = 0       # of the live pages, when the last snapshot was ordered
-        self._seen_bytes = 0        # the same, at the last update
+        self._seen_index = 0        # applied at the last update
         self._next_page = 0         # to verify
         self._verify_ms = 0         # not before
         self.wants_snapshot = False
@@ -43,14 +43,14 @@ class Backlog:
         """Note that the newest snapshot refers to so many bytes of pages."""
         self._saved_bytes, self.wants_snapshot = size, False
 
-    def update(self, snapshot: SnapshotFile | None) -> None:
-        """Measure again, and verify some pages of the current snapshot."""
-        paged = self.paged_bytes
-        is_quiet, self._seen_bytes = paged - self._seen_bytes < _QUIET_BYTES, paged
-        # Half of the file, so that the bytes written stay proportional to the work.
-        self.wants_snapshot = paged - self._saved_bytes > max(
-            self._config.log_bytes_min // (_QUIET_PARTS if is_quiet else 1),
-            0 if snapshot is None else snapshot.file_bytes // 2)
+    def update(self, snapshot: SnapshotFile | None, cost_bytes: int) -> None:
+        """Measure again, and verify some pages of the current snapshot. The new pages must be worth
+        its `cost_bytes`, so that the cost of snapshots stays proportional to the work."""
+        state = self._state
+        is_quiet = state.store.bytes_behind(self._seen_index) < _QUIET_BYTES
+        self._seen_index = state.machine.applied_index
+        most = max(self._config.log_bytes_min, cost_bytes // 2) // (_QUIET_PARTS if is_quiet else 1)
+        self.wants_snapshot = self.paged_bytes - self._saved_bytes > most
         if snapshot is not None and snapshot.pages and self._state.now_ms >= self._verify_ms:
             self._verify_some(snapshot)
 

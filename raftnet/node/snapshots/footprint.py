@@ -46,6 +46,11 @@ class Footprint:
         size = max(0, self.state_bytes - self._config.small_state_bytes)
         return 2 * size + min(size, self._config.disk_margin_bytes_max)
 
+    @property
+    def messages(self) -> int:
+        """About how many messages the state holds, or 0 if none was paged."""
+        return self._size.messages
+
     def limit_tail(self, tail_bytes: int) -> int:
         """Return how much of the log compaction may copy, given the free space. After shrinking, a
         slow follower is better served by the snapshot than by a longer tail."""

@@ -33,12 +33,12 @@ class Replay:
         """Note that a snapshot of the present state is about to be made."""
         self._commands, self.wants_snapshot = self._count_commands(), False
 
-    def update(self, index: int, file_bytes: int) -> None:
+    def update(self, index: int, cost_bytes: int) -> None:
         """Ask for a snapshot if many commands follow the one at `index`. Their log must be larger
-        than its file, so that the bytes written stay proportional to the work."""
+        than `cost_bytes`, so that the cost of snapshots stays proportional to the work."""
         most = max(self._config.commands_max, self._config.log_bytes_min // _COMMAND_BYTES)
         if (self._count_commands() - self._commands > most
-                and self._state.store.bytes_behind(index) > file_bytes):
+                and self._state.store.bytes_behind(index) > cost_bytes):
             self.wants_snapshot = True
 
     def needs_check(self, index: int) -> bool:

@@ -123,9 +123,9 @@ class Snapshots:
         """Compare the files with the state and the free space; call this about twice a second."""
         state = self._state
         self._release_pages()
-        self._backlog.update(self._current)
+        self._backlog.update(self._current, self._cost_bytes)
         self.footprint.update(self.is_idle, self._backlog.paged_bytes)
-        self.replay.update(self.index, self._file_bytes)
+        self.replay.update(self.index, self._cost_bytes)
         if (self.is_idle and self.replay.needs_check(self.index)
                 and not (state.machine.is_lent or state.disk_full)):
             self._begin_order("")
@@ -168,11 +168,17 @@ class Snapshots:
     @property
     def _trigger_bytes(self) -> int:
         """How much of the log there may be behind the snapshot."""
-        return max(self._config.log_bytes_min, self._config.log_per_snapshot * self._file_bytes)
+        return max(self._config.log_bytes_min, self._config.log_per_snapshot * self._cost_bytes)
 
     @property
-    def _file_bytes(self) -> int:
-        return self._current.file_bytes if self._current is not None else 0
+    def _cost_bytes(self) -> int:
+        """The work of a snapshot, as the size of a file. A paged message takes few bytes in the
+        file, but as long to encode as a small message."""
+        current = self._current
+        if current is None:
+            return 0
+        return current.file_bytes + min(current.meta.size - current.file_bytes,
+                                        self._config.paged_message_bytes * self.footprint.messages)
 
     @property
     def _is_late(self) -> bool:

@@ -7,6 +7,7 @@ they may have changed. With very many of them, the estimate therefore lags behin
 from collections.abc import Callable
 from itertools import islice
 
+from raftnet.machine.contents.queue import Queue
 from raftnet.machine.machine import Machine
 
 SLICE_ITEMS = 2_048     # queues, and keys, that one call of `update` visits
@@ -43,11 +44,12 @@ class _Sum:
 
 
 class StateSize:
-    """The estimate for one machine."""
+    """The estimate for one machine, and the number of its messages if it has pages."""
 
     def __init__(self) -> None:
-        self.bytes = 0
+        self.bytes = self.messages = 0
         self._queues, self._keys = _Sum(_sum_queues), _Sum(_sum_keys)
+        self._messages = _Sum(_sum_messages)
 
     @property
     def is_known(self) -> bool:
@@ -60,6 +62,8 @@ class StateSize:
         small = len(executor.kv.by_key) + len(sessions.by_id) + len(sessions.closed)
         special = executor.dedup_count + executor.configured + len(executor.leases.by_delivery)
         parcels = machine.shards.parcel, *machine.shards.incoming.values()
+        if executor.pager.has_pages:
+            self.messages = self._messages.update(machine, machine.applied_index)
         self.bytes = (self._queues.update(machine, machine.applied_index)
                       + self._keys.update(machine, (executor.kv.version, len(executor.kv.by_key)))
                       + sum(len(chunk) for parcel in parcels if parcel for chunk in parcel.chunks)
@@ -67,15 +71,25 @@ class StateSize:
 
 
 def _sum_queues(machine: Machine, after: bytes) -> tuple[int, bytes]:
+    return _sum_over_queues(machine, after, _queue_bytes)
+
+
+def _sum_messages(machine: Machine, after: bytes) -> tuple[int, bytes]:
+    return _sum_over_queues(machine, after, lambda _, queue: queue.held())
+
+
+def _queue_bytes(name: bytes, queue: Queue) -> int:
+    each = _PLAIN_BYTES if queue.ordinary and queue.delayed is None else _SPECIAL_BYTES
+    return len(name) + queue.size_bytes + queue.away_bytes + each * queue.held()
+
+
+def _sum_over_queues(machine: Machine, after: bytes,
+                     measure: Callable[[bytes, Queue], int]) -> tuple[int, bytes]:
     queues = machine.executor.queues
     if not queues.by_name:
         return 0, b""
     found, is_cut, _ = queues.listing(after, SLICE_ITEMS, _ANY_BYTES, SLICE_ITEMS)
-    size = 0
-    for name, _ in found:
-        queue = queues.by_name[name]
-        each = _PLAIN_BYTES if queue.ordinary and queue.delayed is None else _SPECIAL_BYTES
-        size += len(name) + queue.size_bytes + queue.away_bytes + each * queue.held()
+    size = sum(measure(name, queues.by_name[name]) for name, _ in found)
     return size, found[-1][0] if is_cut or len(found) == SLICE_ITEMS else b""
 
 

@@ -30,7 +30,7 @@ def page_bytes(node):
 class BacklogCase(SnapshotCase):
     def start(self, addresses=ADDRESSES[:1], **limits):
         paging = PagingConfig(share_bytes=4_000, page_bytes=1_999, write_bytes=1, check_bytes=0)
-        self.nodes = self.begin(replace(small(**limits), paging=paging), addresses)
+        self.nodes = self.begin(replace(small(**{"paged_message_bytes": 0} | limits), paging=paging), addresses)
         self.node = self.nodes.serving()
         chance = random.Random(1)
         self.bodies = [chance.randbytes(BODY_BYTES // 2).hex().encode() for _ in range(BODIES)]
@@ -113,6 +113,16 @@ class TestPages(BacklogCase):
             self.fill()
             self.wait(2_000)
             self.assertEqual(self.node.replica.snapshots.index > 0, is_saved)
+
+    def test_snapshots_are_rarer_beside_many_paged_messages(self):
+        for weight, counts in ((0, range(3, 10)), (100, range(2))):
+            self.start(paged_message_bytes=weight)
+            self.fill()
+            self.take()
+            self.wait(1_000)
+            before = self.count_lines("finished the snapshot")
+            self.write_log(150)
+            self.assertIn(self.count_lines("finished the snapshot") - before, counts)
 
     def test_a_dead_fork_is_replaced_by_a_replay(self):
         self.start()
