@@ -18,13 +18,15 @@ def main() -> int:
                         help="of who is killed when; the rest is up to the machine")
     parser.add_argument("--secret", action="store_true",
                         help="secure the cluster with a new secret file; needs openssl")
+    parser.add_argument("--backlog", action="store_true",
+                        help="also keep a paged backlog moving, with frequent snapshots")
     arguments = parser.parse_args()
     try:
         secret = secret_file() if arguments.secret else None
     except unittest.SkipTest as why:
         print(f"crash test with a secret SKIPPED: {why}")
         return 0
-    run = CrashRun(arguments.seed, lambda text: print(text, flush=True), secret)
+    run = CrashRun(arguments.seed, lambda text: print(text, flush=True), secret, arguments.backlog)
     print(f"crash test, seed {arguments.seed}", flush=True)
     try:
         run.run([ROUNDS[number % len(ROUNDS)] for number in range(arguments.rounds)])

@@ -3,9 +3,11 @@
 Three nodes; clients in threads, each producer and consumer in turn, on one queue. A round kills a
 node (half of the time the leader; in some rounds two at once), waits a little, starts it again and
 waits until answers go on. At the end all nodes are killed at once and started one after the other.
-Then the queue is drained, and the history, the digests and the logs are checked.
+Then the queue is drained, and the history, the digests and the logs are checked. backlog.py
+adds a paged queue; the nodes then compact their logs, so these are not compared.
 """
 
+import os
 import random
 import threading
 import time
@@ -13,7 +15,10 @@ from collections.abc import Callable
 
 from raftnet.client import Client, Endpoint
 from raftnet.errors import NoAnswerError
+from raftnet.storage.damage import DAMAGED_PREFIX
+from tests.crash.backlog import ARGUMENTS, Backlog
 from tests.crash.history import History, violations
+from tests.lasting.pagednodes import directory_of, page_table
 from tests.support.load import LoadThread
 from tools.processes import LocalCluster, wait_until
 
@@ -90,19 +95,23 @@ class CrashRun:
     Raises CrashFailure."""
 
     def __init__(self, seed: int, say: Callable[[str], None] = lambda text: None,
-                 secret: str | None = None):
+                 secret: str | None = None, has_backlog: bool = False):
         self.seed = seed
         self.history = History()
         self.gaps_s: dict[str, float] = {}      # kind of round -> longest time without an answer
         self._random = random.Random(seed)
         self._say = say
         self._secret = secret
+        self._has_backlog = has_backlog
+        self._paged_kills = 0                   # of nodes whose snapshot referred to pages
         self._stop = threading.Event()
 
     def run(self, rounds: list[str]) -> None:
         """The rounds, then all at once, then the checks."""
-        with LocalCluster(3, status_s=ANSWER_S, secret=self._secret) as cluster:
+        with LocalCluster(3, arguments=ARGUMENTS if self._has_backlog else (), status_s=ANSWER_S,
+                          secret=self._secret) as cluster:
             cluster.start()
+            backlog = self._start_backlog(cluster) if self._has_backlog else None
             workers = [Worker(number, cluster.endpoint, self.history, self._stop,
                               self._random.randrange(1 << 32)) for number in range(CLIENTS)]
             for worker in workers:
@@ -119,18 +128,30 @@ class CrashRun:
                 self._stop.set()
                 for worker in workers:
                     worker.join()
+                if backlog is not None:
+                    backlog.join()
             try:
-                check(cluster, cluster.addresses, self.history, workers)
+                check(cluster, cluster.addresses, self.history, workers, backlog)
+                assert self._paged_kills or backlog is None, "no snapshot referred to pages"
             except CrashFailure as error:
                 raise CrashFailure(f"seed {self.seed}, {error}") from None
             except BaseException:
                 cluster.keep()
                 raise
 
+    def _start_backlog(self, cluster: LocalCluster) -> Backlog:
+        backlog = Backlog(cluster.endpoint, ANSWER_S, self._stop)
+        backlog.fill()
+        wait_until(lambda: all(map(page_table, cluster.nodes)), ANSWER_S,
+                   "all snapshots refer to pages")
+        backlog.start()
+        return backlog
+
     def _round(self, cluster: LocalCluster, name: str, kind: str) -> None:
         leader = cluster.leader()
         victims = {"leader": [leader], "any": [self._random.choice(cluster.nodes)],
                    "two": self._random.sample(cluster.nodes, 2), "all": cluster.nodes}[kind]
+        self._paged_kills += sum(bool(page_table(node)) for node in victims)
         start_s = time.monotonic()
         if kind == "all":
             cluster.kill()
@@ -169,11 +190,12 @@ class CrashRun:
         gaps = ", ".join(f"{kind} {gap_s:.3f} s" for kind, gap_s in self.gaps_s.items())
         return (f"{len(known)} enqueues acknowledged, "
                 f"{len(self.history.enqueues) - len(known)} of unknown outcome, {delivered} "
-                f"delivered, each once and in order; longest time without an answer: {gaps}")
+                f"delivered, each once and in order; longest time without an answer: {gaps}"
+                + f"; {self._paged_kills} kills of a node with saved pages" * self._has_backlog)
 
 
 def check(cluster: LocalCluster, addresses: list[str], history: History,
-          workers: list[Worker]) -> None:
+          workers: list[Worker], backlog: Backlog | None = None) -> None:
     """When the workers have ended: drain the queue; the history, the digests and the logs of the
     nodes at `addresses`, which are all that run, must be right. Raises CrashFailure."""
     problems = [f"{worker.name}: {worker.error!r}" for worker in workers
@@ -183,13 +205,17 @@ def check(cluster: LocalCluster, addresses: list[str], history: History,
         while messages := queue.dequeue_many(_DRAIN):
             history.deliver("drain", [(m.id, m.text) for m in messages])
         cluster.wait_settled(ANSWER_S)      # digests are equal at equal applied index
-        logs = {address: b"".join(entry.data for entry in client.log(local=address))
-                for address in addresses}
-    if len(set(logs.values())) != 1:
-        problems.append("the nodes' logs differ")
+        if backlog is not None:
+            problems += backlog.violations(cluster, client)
+        elif len({b"".join(entry.data for entry in client.log(local=address))
+                  for address in addresses}) != 1:
+            problems.append("the nodes' logs differ")
     for node in cluster.nodes:
         if "Traceback" in node.log_text():
             problems.append(f"{node.address} wrote a traceback")
+        if backlog is not None and any(name.startswith(DAMAGED_PREFIX)
+                                       for name in os.listdir(directory_of(node))):
+            problems.append(f"{node.address} found its files damaged")
     problems += violations(history)
     if problems:
         raise CrashFailure(f"{len(problems)} violations; the logs: {cluster.keep()}\n"

@@ -31,7 +31,7 @@ from tests.lasting.pagednodes import (
     truncate,
 )
 from tests.support import timelimits
-from tools.processes import ROOT, NodeProcess, check_digests, wait_until
+from tools.processes import ROOT, NodeProcess, wait_until
 
 LARGE_COUNT, LARGE_BYTES = 1_000, 100_000       # more than a node's memory
 DESCRIPTORS = 100
@@ -198,10 +198,7 @@ class TestLargerThanMemory(PagedCase):
         for each in self.cluster.nodes:
             if each.running:
                 self.client.snapshot(each.address)
-        node_id = node.start().wait_ready(LIMIT_S).node_id
-        wait_until(lambda: any(member.voter and member.node_id == node_id
-                               for member in self.client.members()), LIMIT_S, "it is a voter")
-        check_digests(self.cluster.wait_settled(LIMIT_S).values())
+        self.wait_voter(node.start())
         self.assertIn("installed the leader's snapshot", node.log_text())
         self.client.transfer(node.address)
         self.assert_holds_all(node)

@@ -46,6 +46,11 @@ def written_bytes(pid: int) -> int:
     return _field(pid, "io", "write_bytes")
 
 
+def passed_bytes(pid: int) -> int:
+    """Return the bytes of the process's write calls. This counts on a tmpfs too."""
+    return _field(pid, "io", "wchar")
+
+
 def descriptors(pid: int) -> int:
     """How many files and sockets it has open."""
     return len(os.listdir(f"/proc/{pid}/fd"))

@@ -8,8 +8,11 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from raftnet.client import Client
+from raftnet.storage.pagetable import file_name
+from raftnet.storage.snapshot import SNAPSHOT_NAME, SnapshotFile
 from tests.lasting.measures import AVAILABLE
-from tools.processes import LocalCluster, wait_until
+from tools.decoding.readonlydisk import Progress, open_snapshot
+from tools.processes import LocalCluster, check_digests, wait_until
 
 LIMIT_S = 120.0
 BODY_BYTES = 512
@@ -40,6 +43,19 @@ def find_paged(node, body):
 
 def wait_paged(node, body):
     return wait_until(lambda: find_paged(node, body), LIMIT_S, f"{node.address} writes a page")
+
+
+def page_table(node):
+    """Return the pages that the node's current snapshot refers to."""
+    if not os.path.exists(os.path.join(directory_of(node), SNAPSHOT_NAME)):
+        return []
+    with open_snapshot(directory_of(node), Progress()) as disk:
+        return SnapshotFile.open(disk, SNAPSHOT_NAME).pages
+
+
+def refers_to(node, path, offset):
+    return any(path.endswith(file_name(place.file)) and 0 <= offset - place.offset < place.size
+               for place in page_table(node))
 
 
 def flip(path, offset):
@@ -78,23 +94,47 @@ class PagedCase(unittest.TestCase):
         wait_paged(node, *bodies(name, BATCH, BATCH + 1))       # so the first write has ended
         return place
 
+    def save(self, name, node):
+        """Like `page`, and have the node take a snapshot that refers to that place."""
+        place = self.page(name, node)
+        self.client.snapshot(node.address)
+        self.assertTrue(refers_to(node, *place))
+        return place
+
+    def wait_voter(self, node):
+        """Wait until this new node is a voter, and has the same state as the others."""
+        node_id = node.wait_ready(LIMIT_S).node_id
+        wait_until(lambda: {member.address: member.node_id for member in self.client.members()
+                            if member.voter}.get(node.address) == node_id, LIMIT_S, "it is a voter")
+        check_digests(self.cluster.wait_settled(LIMIT_S).values())
+
+    def last_words(self, node):
+        """Wait until the node exits with an error, and return its one line about that."""
+        self.assertEqual(node.wait(LIMIT_S), 1)
+        said = [line for line in node.log_text().splitlines() if not line.startswith("[")]
+        self.assertEqual(len(said), 1, said)
+        return said[0]
+
     def stopped_by(self, node, call):
         """Check that `call()` stops the node with one line. Restart the node, and return the result
         of the call, which the client has retried meanwhile."""
         with ThreadPoolExecutor(1) as pool:
             result = pool.submit(call)
-            self.assertEqual(node.wait(LIMIT_S), 1)
-            said = [line for line in node.log_text().splitlines() if not line.startswith("[")]
+            said = self.last_words(node)
             node.start()
-        self.assertEqual(len(said), 1, said)
-        self.assertRegex(said[0], rf"{directory_of(node)}/pages-\d+\b.*: the page's checksum does "
-                                  "not match; check the disk, then restart the node")
+        self.assertRegex(said, rf"{directory_of(node)}/pages-\d+: damaged at byte \d+: the page's "
+                               "checksum does not match; check the disk, then restart the node")
         return result.result()
 
     def assert_bodies(self, found, name, start, stop):
         self.assertEqual(len(found), stop - start)
         for body, expected in zip(found, bodies(name, start, stop), strict=True):
             self.assertEqual(body, expected)
+
+    def assert_holds(self, node, name, start, stop):
+        """Check this node's own copy of a queue."""
+        self.assert_bodies(data_of(self.client.queue(name).peek(stop, local=node.address)), name,
+                           start, stop)
 
     def assert_drains(self, name, start, stop):
         pieces = self.client.queue(name).dequeue_pieces()

@@ -54,14 +54,14 @@ class SmallDisk:
                                           ).returncode == 0, _BUSY_S, f"umount {self.directory}")
         self._parent.cleanup()
 
-    def fill(self) -> None:
-        """Not a byte is left, except in blocks that belong to files already."""
+    def fill(self, leave: int = 0) -> None:
+        """Only `leave` bytes are left, except in blocks that belong to files already."""
         with open(os.path.join(self.directory, _FILLER), "ab", buffering=0) as file:
             try:
                 while True:
                     file.write(_PIECE)
             except OSError:
-                return      # that is what full means
+                file.truncate(max(0, file.tell() - leave))      # that is what full means
 
     def free(self) -> None:
         """There is room again."""
