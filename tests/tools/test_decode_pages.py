@@ -47,7 +47,8 @@ class PagedDirectory(unittest.TestCase):
         node, cls.backup = cluster.nodes[0], Path(cluster.directory, "backup")
         with Client(cluster.addresses, LIMIT_S) as client:
             for first in range(0, COUNT, BATCH):
-                client.queue("jobs").enqueue_batch(bodies("jobs", first, first + BATCH))
+                client.queue("jobs").enqueue_batch(bodies("jobs", first, first + BATCH),
+                                                   ttl_s=86_400 if first == PAGED else 0)
             wait_paged(node, *bodies("jobs", COUNT - 1_000, COUNT - 999))
             cls.held = client.backup(str(cls.backup))
             client.queue("jobs").dequeue_many(PAGED + 1)
@@ -87,6 +88,10 @@ class Decode(PagedDirectory):
         self.assertIn(f"digest {self.status.digest:08x}",
                       self.decoded("log", self.data, "--at", self.status.applied_index))
         self.assertIn(PAGED_TEXT, self.decoded("log", self.data, "--message", PAGED + 1))
+
+    def test_a_message_with_a_time_to_live_still_waits(self):
+        self.assertRegex(self.decoded("log", self.data, "--message", PAGED + 3),
+                         f"waits after entry .* queue jobs place 2 of {BATCH - 1}")
 
     def test_a_snapshot_has_a_page_table_and_the_state_of_its_backup(self):
         lines = self.decoded("snapshot", self.data, "--all").splitlines()

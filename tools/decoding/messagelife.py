@@ -18,6 +18,7 @@ from raftnet.config import Config
 from raftnet.errors import StorageError
 from raftnet.machine.contents.message import later
 from raftnet.machine.machine import Applied
+from raftnet.machine.paging.page import Body
 from raftnet.node.snapshots.rebuild import Rebuilt, rebuild
 from raftnet.raft.entry import Entry
 from raftnet.wire.queueresults import Event, Reason
@@ -63,7 +64,7 @@ class MessageLife:
 
     def __init__(self, message_id: int, progress: Progress):
         self.events: list[str] = []             # a line each, in their order
-        self.message: bytes | None = None       # None: not seen
+        self.message: Body | None = None        # None: not seen
         self.other: int | None = None           # the entry that gave its number to something else
         self._id = message_id
         self._came = False                      # its id was given

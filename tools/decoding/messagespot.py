@@ -3,6 +3,7 @@
 Elsewhere: its whole life (messagelife.py).
 """
 
+from operator import attrgetter
 from typing import NamedTuple
 
 from raftnet.machine.contents.eventcounts import NO_EVENTS, PURGED
@@ -10,10 +11,12 @@ from raftnet.machine.contents.message import Message
 from raftnet.machine.contents.queue import Queue
 from raftnet.machine.describe import ready_messages
 from raftnet.machine.machine import Machine
+from raftnet.machine.paging.page import Body
 from raftnet.wire.queueresults import Reason
 from raftnet.wire.text.describevalues import describe_name
 
 IS_READY, IS_DELAYED, IS_LEASED, IS_BEHIND = "ready", "delayed", "leased", "behind"
+_FIELDS = attrgetter(*Message.__slots__)
 
 
 class Spot(NamedTuple):
@@ -23,7 +26,7 @@ class Spot(NamedTuple):
     queue: bytes
     place: int
     priority: int
-    body: bytes
+    body: Body
     more: Message | None        # None: it is plain
     until_ms: int = 0           # of one that is delayed or leased
     delivery: int = 0           # of one that is leased
@@ -91,7 +94,9 @@ def is_at(machine: Machine, spot: Spot) -> bool:
     level = queue if not spot.priority else (queue.levels or {}).get(spot.priority)
     if spot.more is not None:
         found = level is not None and level.special and next(level.special.after((spot.place,)), ())
-        return bool(found) and found[1] is spot.more
+        # Messages with a time to live may be stored as rows, which yield a new object each time.
+        return bool(found) and (found[1] is spot.more or spot.more.expires_ms > 0
+                                and _FIELDS(found[1]) == _FIELDS(spot.more))
     return (level is not None and bool(level.ids) and level.ids[0] <= spot.place
             and _picked(queue) == spot.picked)
 
