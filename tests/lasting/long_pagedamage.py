@@ -122,8 +122,8 @@ class TestSingleNode(PagedCase):
         self.assertIn("check the disk, then restart the node", self.last_words(node.start()))
         names = sorted(os.listdir(directory_of(node)))
         self.assertRegex(self.last_words(node.start()),
-                         rf"{path}: damaged at byte \d+: .*; no other node has this data: restore a "
-                         "backup into a new data directory with --restore, or repair the file")
+                         rf"{path}: damaged at byte \d+: .*; no other node has this data: restore "
+                         "a backup into a new data directory with --restore, or repair the file")
         self.assertEqual(sorted(os.listdir(directory_of(node))), names)
         Path(path).write_bytes(whole)
         node.start()
