@@ -10,7 +10,8 @@ from raftnet.errors import StorageError
 from raftnet.machine.dismantle import dismantle
 from raftnet.machine.paging.page import PagedBody
 from raftnet.machine.snapshot.state import StateLoader, encode_state
-from raftnet.wire import commands, messagecommands, queuecommands
+from raftnet.raft.entry import EntryKind, encode_entry
+from raftnet.wire import commands, messagecommands, queuecommands, requests
 from tests.machine.jobcase import send_command
 from tests.machine.paging.test_paging import (
     BODY_BYTES,
@@ -230,6 +231,18 @@ class CompactionTest(HeldBackCase):
                                                commands.encode_dequeue(b"x")]))
             self.assertLessEqual(len(self.scratch.reads()), 3)
         self.assertEqual(self.page_bytes(), 200 * BODY_BYTES)
+
+    def test_an_entry_that_is_applied_in_the_background_compacts_there(self):
+        self.make_sparse()
+        request = requests.encode_request(requests.NO_SESSION, 1, 0, [
+            commands.encode_enqueue(b"x", [bytes(90_000)])])
+        entry = encode_entry(self.machine.applied_index + 1, 1, EntryKind.BATCH,
+                             commands.encode_batch(0, [request]))
+        self.scratch.events.clear()
+        self.assertEqual((self.machine.apply(entry, 0), self.scratch.reads()), (None, []))
+        self.machine.go_on()
+        self.assertTrue(self.scratch.reads())
+        self.machine.apply(entry, 0)
 
     def test_a_long_queue_is_walked_in_slices_while_it_changes(self):
         self.begin(body_bytes_min=1, page_bytes=1_000)
