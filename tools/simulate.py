@@ -48,8 +48,8 @@ The faults include crashes, power losses, paused processes and clock drift;
 wall clocks that jump, and time zones that differ between nodes or are missing;
 cut and slow links; slow, hung, full and failing disks; membership changes;
 wiped, damaged and restored data directories; followers that fall so far behind
-that they need a snapshot; interrupted snapshot transfers; and failed writes and
-reads of the page files that hold a backlog.
+that they need a snapshot; interrupted snapshot transfers; and damage to the
+page files that hold a backlog, or failures to write, sync or read them.
 
 Safety invariants are checked after every event. At the end, all faults are
 repaired. The cluster must then have a leader, reply to every client and bring

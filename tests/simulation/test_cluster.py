@@ -13,12 +13,14 @@ from raftnet.wire.commands import Status
 from raftnet.wire.operations import Operation
 from tests.thorough import only_thorough
 from tests.wire.shardsamples import SHARD_COMMANDS
+from tools.simulation import pagerules
 from tools.simulation.cluster import Profile, SimulatedCluster
-from tools.simulation.faults import KINDS
+from tools.simulation.diskwork import CHECKS, REPLAYS
+from tools.simulation.faults import KINDS, PAGE_KINDS
 from tools.simulation.jobinvariants import FEATURES
 from tools.simulation.messageinvariants import CANCELLED, PROMOTED
 from tools.simulation.network import NetworkProfile
-from tools.simulation.pagefiles import READ
+from tools.simulation.pagefiles import FOUND_DAMAGE, READ
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 _SEEDS_MAX = 40
@@ -65,14 +67,39 @@ class ClusterTest(unittest.TestCase):
         self.assertEqual(cluster.invariants.elections, 1)
         self.assertGreater(len(cluster.clients[0].acknowledged), 50)
 
-    def test_tiny_pages_do_not_change_a_run_without_faults(self):
+    def test_tiny_pages_do_not_change_a_run_without_faults_or_snapshots(self):
         plain, paged = (SimulatedCluster(1, clients=1, profile=self.quiet, workers=1,
                                          tiny_pages=tiny_pages) for tiny_pages in (False, True))
         for cluster in (plain, paged):
+            cluster.config.snapshot.log_bytes_min = 1 << 30
             cluster.run(2_000)
         self.assertEqual(paged.trace.hash, plain.trace.hash)
         self.assertEqual(plain.paging_counts[READ], 0)
         self.assertGreater(paged.paging_counts[READ], 10)
+
+    def test_snapshots_with_pages_are_loaded_installed_checked_and_healed(self):
+        profile = Profile(NetworkProfile(1, 1), 700, ("page damage", "left behind", *PAGE_KINDS))
+        missing = {pagerules.STARTS, pagerules.INSTALLS, pagerules.HEALED, FOUND_DAMAGE, CHECKS,
+                   REPLAYS}
+        for seed in range(6, _SEEDS_MAX):
+            cluster = SimulatedCluster(seed, clients=2, profile=profile, workers=0, tiny_pages=True)
+            cluster.run(8_000)
+            missing -= set(+cluster.paging_counts)
+            if not missing:
+                break
+        self.assertEqual(missing, set())
+
+    def test_page_files_get_their_lasting_names_in_an_upgrade(self):
+        profile = Profile(NetworkProfile(1, 1), 700, ("power loss", "backlog", "backup"))
+        cluster = SimulatedCluster(2, clients=2, profile=profile, workers=0, tiny_pages=True)
+        with mock.patch("raftnet.node.state.STATE_VERSION", 4):
+            cluster.run_until(2_000)
+        self.assertIn("snapshot.made-pages-", str([n.disk.list() for n in cluster.nodes.values()]))
+        self.assertEqual(cluster.paging_counts[pagerules.SNAPSHOTS], 0)
+        for node in cluster.nodes.values():
+            node.stop()
+        cluster.run(9_000)
+        self.assertGreater(cluster.paging_counts[pagerules.SNAPSHOTS], 0)
 
     def test_a_short_run_uses_the_job_features_and_cancels_and_promotes(self):
         cluster = SimulatedCluster(1, clients=1, profile=self.quiet, workers=1, with_jobs=True)

@@ -16,7 +16,7 @@ MEDIAN_MAX = 2_000      # seeds
 SAMPLE = ("vote granted before the sync", "duplicate append written again",
           "membership counted at commit", "proposing during a transfer",
           "replies dropped too early", "base above the snapshot", "waiting lease served plainly",
-          "cancel is not undone")
+          "cancel is not undone", "page not synced before its snapshot", "page freed too early")
 
 
 class RecordTest(unittest.TestCase):

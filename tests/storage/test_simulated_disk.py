@@ -96,6 +96,34 @@ class SimulatedDiskTest(unittest.TestCase):
         disk.rename("two", "three")
         self.assertEqual(disk.bytes_left, 10)
 
+    def test_a_hole_reads_as_zeros_and_gives_its_space_back_once(self):
+        disk = _disk_with_unsynced_write()
+        handle, disk.bytes_left = disk.open("file"), 0
+        for _ in range(2):
+            disk.punch_hole(handle, 2, 4)
+        self.assertEqual(disk.get("file"), b"du\0\0\0\0CDEFGH")
+        self.assertEqual((disk.bytes_left, disk.used_bytes("file")), (4, 8))
+        disk.truncate(handle, 4)
+        self.assertEqual(disk.bytes_left, 10)
+        disk.remove("file")
+        self.assertEqual(disk.bytes_left, 12)
+
+    def test_a_process_that_dies_in_a_sync_drops_nothing(self):
+        disk = _disk_with_unsynced_write()
+        handle = disk.open("file")
+        disk.fail_at(1, dies=True)
+        self.assertRaises(StorageError, disk.sync, handle)
+        disk.sync(handle)
+        self.assertEqual(disk.crash(min).get("file"), b"duraABCDEFGH")
+
+    def test_the_end_of_another_process_frees_its_temporary_files(self):
+        disk = _disk_with_unsynced_write()
+        handle, disk.bytes_left = disk.open("file"), 5
+        with disk.other_process():
+            disk.write_at(disk.open_temporary(), 0, b"12345")
+            self.assertTrue(disk.full)
+        self.assertEqual((disk.bytes_left, disk.size(handle)), (5, 12))
+
     def test_the_kth_operation_finds_no_space_where_it_needs_some(self):
         for action in ("open", "write_at", "truncate", "rename", "sync", "read_at", "remove"):
             disk = SimulatedDisk()

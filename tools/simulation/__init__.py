@@ -7,7 +7,7 @@
 - disturb it: faults.py, memberfaults.py, diskfaults.py, operators.py, calendars.py
 - several of them as one store: sharded/
 - heal it, and demand that it lives: settling.py
-- judge it: invariants.py after each event, snapshotrules.py, promises.py, histories.py;
-  jobinvariants.py, messageinvariants.py and tickinvariants.py after each entry, with
+- judge it: invariants.py after each event, snapshotrules.py, pagerules.py, promises.py,
+  histories.py; jobinvariants.py, messageinvariants.py and tickinvariants.py after each entry, with
   observations.py; workhistory.py compares every answer with the naive model in reference.py
 """

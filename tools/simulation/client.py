@@ -47,6 +47,7 @@ class SimulatedClient(Caller):
         self.acknowledged: dict[bytes, int] = {}    # message -> id, as told
         self.received: list[tuple[int, bytes]] = []     # (id, message), in order of the replies
         self.draining = False
+        self.fills_until_ms = 0             # until then it seldom dequeues
         self._unanswered: deque[Operation] = deque()    # of this session, in order
         self._read_step: Step | None = None
         super().__init__(cluster, f"client{number}")
@@ -64,6 +65,8 @@ class SimulatedClient(Caller):
         if chance(4):
             self._begin_session()       # a new process of the same person
         word = _WORDS[scheduler.randint(0, len(_WORDS) - 1)]
+        if word in ("dequeue", "wait") and scheduler.now_ms < self.fills_until_ms:
+            word = "enqueue"
         if word in ("peek", "size"):
             step = Step(PEEK, self._queue(), count=scheduler.randint(1, 3)) if word == "peek" \
                 else Step(SIZE, self._queue())

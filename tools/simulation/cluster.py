@@ -37,6 +37,7 @@ from tools.simulation.messageworkers import MessageWorker
 from tools.simulation.network import NetworkProfile, SimulatedNetwork
 from tools.simulation.node import SimulatedNode
 from tools.simulation.operators import SimulatedOperator
+from tools.simulation.pagerules import PageRules
 from tools.simulation.settling import Settling
 from tools.simulation.trace import Trace
 from tools.simulation.watchers import SimulatedWatcher
@@ -94,6 +95,7 @@ class SimulatedCluster:
         self.seed = seed
         self.has_tiny_pages = tiny_pages
         self.paging_counts: Counter[str] = Counter()        # of all page files
+        self.page_rules = PageRules(self.paging_counts)
         # Workers also change the table of tokens. With the other seeds, recorded runs stay equal.
         self.has_tokens = with_tokens and seed % 4 == 3
         # Workers also send RELEASE and REJECT. None: in the runs that have tokens.
@@ -162,6 +164,8 @@ class SimulatedCluster:
                        if self.chosen.randrange(100) < _STORED_PERCENT)
         if random.Random(f"moves {self.seed}").randrange(100) < MOVE_ALL_PERCENT:
             names += (MOVE_ALL,)
+        if self.has_tiny_pages:
+            names += random.Random(f"page faults {self.seed}").randint(0, 3) * faults.PAGE_KINDS
         chosen = random.Random(f"network {self.seed}")  # the other draws stay as they are
         if chosen.randrange(100) < _SLOW_PERCENT:
             network = NetworkProfile.parse(chosen.choice(SLOW_NETWORKS))
@@ -204,6 +208,7 @@ class SimulatedCluster:
         self.note(node.address, "data directory wiped")
         node.disk = SimulatedDisk(node.address)
         node.old_copy = node.damaged = False
+        node.damaged_pages = set()
         node.times_healed = 0
         node.node_id, node.last_membership = 0, (0, Membership(b"", ()))
         node.start = start or self._draw_start(node)
@@ -254,6 +259,7 @@ class SimulatedCluster:
                 if store.node_id == node.node_id:
                     raise InvariantError(f"{_SET_ASIDE}: {node.address} kept its node id")
             self.invariants.reopened(node, store)
+        self.page_rules.opened(node, store)
         node.damaged = False
         for other in list(self.nodes.values()):
             if other is not node and other.old_copy:
@@ -263,7 +269,7 @@ class SimulatedCluster:
 
     def found_damage(self, node: SimulatedNode, what) -> None:
         """A node says that its files are damaged: right, if they are."""
-        if not node.damaged and not node.old_copy:
+        if not (node.damaged or node.damaged_pages or node.old_copy):
             raise InvariantError(f"acknowledged entries survive any crash: {node.address} reported "
                                  f"damage, but no damage was injected: {what}; "
                                  f"{self.trace.last(2)}")
@@ -284,6 +290,7 @@ class SimulatedCluster:
     def ended(self, node: SimulatedNode) -> None:
         """A process ended: it is started again later."""
         self.invariants.forget_life(node)
+        self.page_rules.ended(node)
         if not node.old_copy:
             self._ran_ms[node.node_id] = self.scheduler.now_ms
         self.scheduler.after(self.scheduler.randint(50, _RESTART_MS_MAX),
@@ -292,6 +299,9 @@ class SimulatedCluster:
     def jobs_durable(self, node: SimulatedNode, jobs: list[Job]) -> None:
         """A node's disk is done with these: their promises leave now."""
         self.invariants.durable(node, jobs)
+        for job in jobs:
+            if job.install is not None:
+                self.page_rules.installed(job.install)
 
     def votes_durable(self, node: SimulatedNode, jobs: list[Job]) -> None:
         """A node's disk is full, but terms and votes of these are on it: their promises leave."""
@@ -317,6 +327,8 @@ class SimulatedCluster:
     def check(self, node: SimulatedNode) -> None:
         """After every event."""
         self.invariants.check(node)
+        if self.has_tiny_pages:
+            self.page_rules.check(node)
 
     def _start(self, node: SimulatedNode) -> None:
         if self.nodes.get(node.address) is not node or node.running:
@@ -348,11 +360,11 @@ class SimulatedCluster:
         return None
 
     def is_whole(self, node_id: int) -> bool:
-        """Whether that identity's data is all there."""
+        """Whether that identity's data is all there. Damage counts before the node finds it."""
         if node_id in self.lost:
             return False
         holder = self.holder(node_id)
-        return holder is not None and not holder.damaged
+        return holder is not None and not (holder.damaged or holder.damaged_pages)
 
     def belongs(self, address: str) -> bool:
         """Whether a member is at that address, by its identity."""
@@ -435,7 +447,7 @@ class SimulatedCluster:
             for watcher in self.watchers:
                 watcher.look_back(applied)
         for node in self.nodes.values():
-            if node.running and not self.is_foreign(node):
+            if node.running and not self.is_foreign(node) and not node.damaged_pages:
                 self.work_history.look_into(node.address, node.state.machine,
                                             self.scheduler.now_ms)
         model = self.work_history.check()

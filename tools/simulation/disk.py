@@ -32,6 +32,7 @@ class SimulatedDisk:
         self.bytes_left: int | None = None
         self.operations = 0                     # counted for `fail_at`
         self.failures = 0                       # of them, those that failed as told
+        self.discards = 0                       # holes punched, and files cut or removed
         self._fails_at = 0                      # number of the operation that fails; 0: none
         self._fails_applied = False
         self._fails_full = False
@@ -106,7 +107,18 @@ class SimulatedDisk:
 
     def lose(self, name: str) -> None:
         """The file is there no more, durable."""
-        del self._names[name], self._durable_names[name]
+        del self._names[name]
+        self._durable_names.pop(name, None)
+
+    def cut(self, name: str, size: int) -> None:
+        """The file gets shorter under whoever has it open, durable."""
+        file = self._names[name]
+        file.truncate(size)
+        del file.durable[size:]
+
+    def used_bytes(self, name: str) -> int:
+        """Return the size of the file without its holes."""
+        return self._names[name].used_bytes
 
     def get(self, name: str) -> bytes:
         """What a reader of the file sees."""
@@ -161,9 +173,9 @@ class SimulatedDisk:
     def open(self, name: str, make: bool = True) -> int:
         """As Disk.open."""
         fails = self._operation("open", name)
+        if not make:
+            self._need("open", name)
         if name not in self._names:
-            if not make:
-                raise StorageError(f"{self.path(name)}: cannot open: there is no such file")
             self._rename([(name, _File(b""))])
         if fails:
             self._fail("open", name)
@@ -233,7 +245,7 @@ class SimulatedDisk:
         """As Disk.truncate."""
         file, name = self._handles[handle], self._handle_names[handle]
         fails = self._operation("cut", name)
-        assert size <= len(file.content)
+        self.discards += 1
         used = file.used_bytes
         file.truncate(size)
         if self.bytes_left is not None and (not name or file in self._names.values()):
@@ -245,6 +257,7 @@ class SimulatedDisk:
         """As Disk.punch_hole."""
         file = self._handles[handle]
         if (count := min(count, len(file.content) - offset)) > 0:
+            self.discards += 1
             used = file.used_bytes
             file.write(offset, bytes(count))
             file.holes.update(range(offset, offset + count))
@@ -278,6 +291,7 @@ class SimulatedDisk:
     def rename(self, old: str, new: str) -> None:
         """As Disk.rename."""
         fails = self._operation("rename", old)
+        self._need("rename", old)
         self._give_back(new)
         self._rename([(old, None), (new, self._names[old])])
         for handle, name in self._handle_names.items():
@@ -289,10 +303,16 @@ class SimulatedDisk:
     def remove(self, name: str) -> None:
         """As Disk.remove."""
         fails = self._operation("remove", name)
+        self._need("remove", name)
+        self.discards += 1
         self._give_back(name)
         self._rename([(name, None)])
         if fails:
             self._fail("remove", name)
+
+    def _need(self, action: str, name: str) -> None:
+        if name not in self._names:
+            raise StorageError(f"{self.path(name)}: cannot {action}: there is no such file")
 
     def _give_back(self, name: str) -> None:
         """The space of a file that loses its name, though it may still be open."""
@@ -365,7 +385,7 @@ class _File:
 
 def _apply(content: bytearray, offset: int, data: bytes | None) -> None:
     if data is None:
-        del content[offset:]
+        content[offset:] = bytes(max(0, offset - len(content)))
     elif data:
         if len(content) < offset:
             content.extend(bytes(offset - len(content)))

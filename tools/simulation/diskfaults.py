@@ -5,7 +5,8 @@ file at a time, and only such as the program promises to notice (files.md, Torn 
 Not noticed can be: what happens to the records of the log's very last batch, and a log that is cut
 behind the entry that `meta` names as durable; files of a directory without identity, which has no
 history yet. Any other is named and healed, or costs nothing: which of the two is the invariants'
-to judge (promises.py).
+to judge (promises.py). Damage in a page is noticed only when the page is read, so its node counts
+as damaged until a start has replaced the page (pagerules.py).
 """
 
 from raftnet.storage.damage import HEALING_NAME
@@ -16,11 +17,13 @@ from raftnet.storage.records import HEADER_BYTES, PREFIX_BYTES, decode_header, s
 from raftnet.storage.snapshot import RECEIVED_NAME, SNAPSHOT_NAME
 from tools.simulation.diskwork import DiskProfile
 from tools.simulation.node import SimulatedNode
+from tools.simulation.pagerules import page_file_names, unreadable
 
 _SLOW_DISK_MS_MAX = 2_000
 _HUNG_DISK_MS = 10_000
 _LONG_MS_MIN, _LONG_MS_MAX = 5_000, 20_000
 _ROOM_MAX = 30_000              # bytes left on a disk that stays full for long
+_FILE_CHECK_MS_MAX = 1_000      # until a running node notices that a file is gone
 _BLOCK_BYTES = (64, 512, 4_096)
 _NAMES = (LOG_NAME, LOG_NAME, SNAPSHOT_NAME, SNAPSHOT_NAME, META_NAME, IDENTITY_NAME, HEALING_NAME)
 
@@ -78,6 +81,33 @@ class DiskFaults:
         files = node.disk.list()
         self._damage(node, self._chosen.choice([n for n in _NAMES if n in files]), how)
 
+    def page_damage(self, node: SimulatedNode) -> None:
+        """A page file is damaged, either under the running node or while the node is down."""
+        chosen, disk, snapshot = self._chosen, node.disk, node.state.store.snapshot
+        intact = set(node.pages.places) - unreadable(disk, node.pages.places)
+        if not intact or node.old_copy or not self._cluster.may_lose(node):
+            return
+        saved = intact.intersection(snapshot.pages if snapshot is not None else ())
+        place = chosen.choice(sorted(saved if saved and chosen.random() < 0.7 else intact))
+        name = page_file_names(disk)[place.file]
+        if chosen.random() < 0.4:
+            self._damage(node, name, chosen.choice((
+                self._flip, self._overwrite, self._zero, self._cut, self._lose, self._exchange)))
+            return
+        how, position = chosen.random(), place.offset + chosen.randrange(place.size)
+        if how < 0.6:
+            disk.spoil(name, position)
+            what = f"one bit of byte {position} flipped"
+        elif how < 0.8:
+            disk.cut(name, position)
+            what = f"truncated to {position} bytes"
+        else:
+            disk.lose(name)
+            node.later(chosen.randint(0, _FILE_CHECK_MS_MAX), node.check_files)
+            what = "deleted"
+        self._cluster.note(node.address, f"file {name}: {what}")
+        node.damaged_pages |= unreadable(disk, intact)
+
     def spoil_received(self, node: SimulatedNode) -> None:
         """A byte of a snapshot that comes changes where it lies: it must not be used."""
         if RECEIVED_NAME in node.disk.list() and (size := len(node.disk.get(RECEIVED_NAME))):
@@ -89,7 +119,8 @@ class DiskFaults:
             return
         node.crash(power_loss=True)
         files = node.disk.list()
-        if name in files and (IDENTITY_NAME in files or name == HEALING_NAME):
+        if name in files and (IDENTITY_NAME in files or name == HEALING_NAME) and (
+                node.disk.get(name)):
             what = how(node, name, bytearray(node.disk.get(name)))
             if what:
                 self._cluster.note(node.address, f"file {name}: {what}")

@@ -4,25 +4,32 @@ It stands in the place of storage/worker.py and snapshotprocess.py: small jobs a
 where the disk is quick. Else those that wait together are done together, and before a step of a
 compaction; a full disk is tried again after a while, together with what came meanwhile, and term
 and vote may leave before. A snapshot that is ordered is made at some later moment, fails, or its
-process dies and leaves half of a file. A crash ends any of this in the midst.
+process dies and leaves half of a file. After the death of a fork, and for a check, the next process
+replays the files. A crash ends any of this in the midst.
 """
 
+import contextlib
 from dataclasses import dataclass
 
 from raftnet.errors import DamagedError, DiskFullError, StorageError
 from raftnet.node.snapshots.capture import Capture
 from raftnet.node.snapshots.rebuild import SnapshotOrder, make_snapshot
 from raftnet.raft.types import HardState, Job
+from tools.simulation.promises import InvariantError
 
 _FULL_RETRY_MS = 500
 _COPY_BYTES_MAX = 8_000         # of a step of a compaction; real ones copy a MiB
 _MAKING_MS_MAX = 3_000
 _FAILS_PERCENT = 6              # of the snapshots are not made ...
 _DIES_PERCENT = 6               # ... or their process dies in the midst of it
+_DISK_FAILS_PERCENT = 25        # of the forks beside page files, on a failing disk
+_FORK_OPERATIONS_MAX = 18
 _DIED = "its process died"
 _FAILURES_IN_A_ROW_MAX = 3      # more could outlast the time that a cluster has to settle
 _OPERATIONS_MAX = 6             # of the disk: within so many a crash comes,
 _SWITCH_OPERATIONS_MAX = 36     # or so many where files take the place of others
+_RENAME_OPERATIONS_MAX = 12     # until a snapshot that was made has its name durably
+CHECKS, REPLAYS = "checks of the files", "snapshots made from the files"
 
 
 @dataclass(slots=True)
@@ -140,6 +147,12 @@ class DiskWork:
             node.dies_installing = False
             node.crash(power_loss=node.cluster.chosen.random() < 0.5)
             return
+        switches = [job.compact.name for job in self._batch if job.compact is not None]
+        if switches and node.cluster.has_tiny_pages:
+            node.cluster.page_rules.switching(node, switches[-1])
+        if switches and node.dies_switching:
+            self._die_switching()
+            return
         heard = bool(self._batch)
         self._steps = False
         try:
@@ -150,8 +163,7 @@ class DiskWork:
         except StorageError as error:
             self._failed = True             # never tried again: a failed sync ends the process
             self._batch = []
-            node.cluster.note(node.address, f"stops: {error}")
-            node.crash(power_loss=False)
+            self._stop(str(error))
             return
         if self._jobs or (self._refused and store.compacting):
             self._begin()       # what is cut off the log may have made room
@@ -163,6 +175,16 @@ class DiskWork:
         if heard:
             node.state.due_ms = 0       # as when a thread wakes the loop
             node.pump()
+
+    def _die_switching(self) -> None:
+        """End the process within a few operations of the moment when a new snapshot is renamed."""
+        node, chosen = self._node, self._node.cluster.chosen
+        node.dies_switching, self._failed = False, True
+        node.disk.fail_at(chosen.randint(1, _RENAME_OPERATIONS_MAX), chosen.random() < 0.5,
+                          dies=True)
+        with contextlib.suppress(StorageError):
+            node.state.store.perform(self._batch)
+        node.crash(power_loss=chosen.random() < 0.7)
 
     def _perform(self) -> None:
         """The batch; what it promised leaves in the turn that follows."""
@@ -197,19 +219,47 @@ class DiskWork:
             reason = _DIED
         else:
             failures = node.disk.failures
+            self._plan_failure()
             try:
                 self._run_process(order)
-            except DamagedError as error:
-                self._order = None
-                if node.disk.failures == failures:
-                    node.cluster.found_damage(node, error)
-                node.cluster.note(node.address, f"stops: {error}")
-                node.crash(power_loss=False)
-                return
             except StorageError as error:
                 reason = str(error)
+                is_wanted = node.replica.snapshots.is_current(order)
+                if is_wanted and node.disk.failures == failures:
+                    self._judge_failure(order, error)
+                if is_wanted and order.name and isinstance(error, DamagedError):
+                    self._order = None
+                    node.guard(lambda: self._stop(reason))
+                    return
+            else:
+                if self._capture is None:
+                    node.cluster.paging_counts[REPLAYS if order.name else CHECKS] += 1
         self._order, self._failures = None, self._failures + 1 if reason else 0
         node.guard(lambda: self._made(order, reason))
+
+    def _plan_failure(self) -> None:
+        """A failing disk would seldom hit the few operations in which a fork syncs its pages."""
+        cluster, chosen = self._node.cluster, self._node.cluster.chosen
+        if (cluster.has_tiny_pages and self._capture is not None and cluster.faults.running
+                and "failing disk" in cluster.faults.kinds
+                and chosen.randrange(100) < _DISK_FAILS_PERCENT):
+            self._node.disk.fail_at(chosen.randint(1, _FORK_OPERATIONS_MAX), chosen.random() < 0.3)
+
+    def _judge_failure(self, order: SnapshotOrder, error: StorageError) -> None:
+        """No operation of the disk has failed, so only a few reasons are legitimate."""
+        node = self._node
+        if isinstance(error, DiskFullError) or error is self._fork_error:
+            return      # SimulatedPageFiles has judged the fork's read
+        if isinstance(error, DamagedError):
+            node.cluster.found_damage(node, error)
+        elif not (node.damaged_pages or node.old_copy or node.pages.missing()
+                  or node.state.raft.log.snapshot_index > order.index):
+            raise InvariantError("intact files can be snapshotted and checked: "
+                                 f"{node.address}: {error}")
+
+    def _stop(self, reason: str) -> None:
+        self._node.cluster.note(self._node.address, f"stops: {reason}")
+        self._node.crash(power_loss=False)
 
     def _run_process(self, order: SnapshotOrder) -> None:
         node = self._node

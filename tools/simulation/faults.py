@@ -16,6 +16,7 @@ from tools.simulation.node import SimulatedNode
 
 # Those around snapshots and files; whether they come is drawn apart.
 STORED_KINDS = ("damage", "long full disk", "left behind", "backup")
+PAGE_KINDS = ("page damage", "interrupted switch", "backlog")       # only with tiny pages
 KINDS = ("crash", "power loss", "all crash", "pause", "isolate", "one way", "halves", "bridge",
          "minority", "slow link", "slow disk", "hung disk", "full disk", "failing disk", "clock",
          "bit flip", *memberfaults.KINDS, *STORED_KINDS)
@@ -245,6 +246,17 @@ class Faults:
                 away.crash(power_loss=chosen.random() < 0.5)
         self._scheduler.after(chosen.randint(1, _LOOK_MS_MAX),
                               lambda: self._interrupt(away, end_ms, kills))
+
+    def _interrupted_switch(self, node: SimulatedNode) -> None:
+        """The node takes a snapshot, and dies while that replaces the one before."""
+        node.dies_switching = True
+        self._cluster.ask(Kind.TAKE_SNAPSHOT, encode_take_snapshot(True), node.address)
+
+    def _backlog(self, node: SimulatedNode) -> None:
+        """Consumers fall behind, so that pages outlive snapshots and restarts."""
+        end_ms = self._scheduler.now_ms + self._cluster.chosen.randint(_AWAY_MS_MIN, _AWAY_MS_MAX)
+        for client in self._cluster.clients:
+            client.fills_until_ms = end_ms
 
     def _backup(self, node: SimulatedNode) -> None:
         """Somebody asks for a snapshot of all that is committed, here or at the leader."""

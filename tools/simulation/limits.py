@@ -7,8 +7,9 @@ the same on all nodes (machine, wire) is left alone, but for clusters with worke
 """
 
 import random
+from dataclasses import replace
 
-from raftnet.config import KIB, MIB, Config, PagingConfig
+from raftnet.config import KIB, MIB, Config, PagingConfig, SnapshotConfig
 
 _DEFAULT_PERCENT = 10       # of the seeds: all as on real nodes
 _LARGE_PERCENT = 25         # of the others: one limit or another
@@ -54,6 +55,17 @@ def draw_paging(seed: str) -> PagingConfig:
         body_bytes_min=chosen.choice((1, 1, 1, 15)), page_bytes=chosen.randint(1, 100),
         open_pages_max=chosen.randint(1, 6), write_bytes=chosen.choice((1, 1, 100)),
         check_bytes=chosen.choice((0, 500)), read_ahead_pages=chosen.randint(0, 6))
+
+
+def draw_upkeep(config: SnapshotConfig, seed: str) -> SnapshotConfig:
+    """Draw intervals for one process with tiny pages, so that what takes hours happens in a run.
+    Those that settling waits for are always short."""
+    chosen = random.Random(f"upkeep {seed}")
+    return replace(
+        config, commands_max=chosen.choice((0, 100, 500_000, 500_000)),
+        check_ms=chosen.choice((5_000, 30_000, 3_600_000)), absent_ms=chosen.randint(0, 10_000),
+        kept_ms=min(config.kept_ms, 10_000), verify_step_bytes=chosen.choice((2 * KIB, MIB)),
+        verify_step_ms=chosen.randint(0, 1_000), verify_pause_ms=chosen.randint(2_000, 12_000))
 
 
 def draw_slices(config: Config, seed: int) -> None:

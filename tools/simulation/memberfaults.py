@@ -172,7 +172,8 @@ class MemberFaults:
         addresses = {m.address for m in membership.members}
         if not cluster.is_founded or membership.target or len(addresses) < len(
                 membership.members) or any(
-                n.old_copy or n.damaged or n.address != known.get(n) for n in nodes):
+                n.old_copy or n.damaged or n.damaged_pages or n.address != known.get(n)
+                for n in nodes):
             return
         for each in nodes:
             if each.running:

@@ -10,11 +10,12 @@ from dataclasses import replace
 from itertools import count
 
 from raftnet.config import Config
-from raftnet.errors import DiskFullError, ErrorCode, StorageError
+from raftnet.errors import DiskFullError, ErrorCode, FilesLostError, StorageError
 from raftnet.node.replica import Replica
 from raftnet.node.state import NodeState, Start
 from raftnet.raft.membership import NO_MEMBERSHIP
 from raftnet.storage.healing import open_store
+from raftnet.storage.pagetable import Place
 from raftnet.storage.store import Store
 from raftnet.wire import requests
 from raftnet.wire.frames import Kind, encode_frame
@@ -23,7 +24,7 @@ from tools.simulation.calendars import SimulatedCalendar
 from tools.simulation.connections import Connections, Link
 from tools.simulation.disk import SimulatedDisk
 from tools.simulation.diskwork import DiskProfile, DiskWork
-from tools.simulation.limits import draw_paging
+from tools.simulation.limits import draw_paging, draw_upkeep
 from tools.simulation.pagefiles import SimulatedPageFiles
 
 _OPENING_FAILS_PERCENT = 4      # of the starts: the disk fails, or the power, in the midst of it
@@ -54,9 +55,11 @@ class SimulatedNode:
         self.disk = SimulatedDisk(start.address)
         self._node_id = 0               # of the directory when it was opened; 0: not yet
         self.damaged = False            # the directory was damaged, and not opened since
+        self.damaged_pages: set[Place] = set()      # a fault hit them, and they may be in use
         self.times_healed = 0           # the newest of the directory's files that are set aside
         self.down_until_ms = 0          # nobody starts it before
         self.dies_installing = False    # in the midst of the next install
+        self.dies_switching = False     # while the next snapshot of its own replaces the last
         self.old_copy = False           # the directory is an old copy of itself or of another's
         # The newest membership of its log and its index, when the process ended.
         self.last_membership = (0, NO_MEMBERSHIP)
@@ -143,7 +146,8 @@ class SimulatedNode:
     def _begin(self, store: Store) -> None:
         applied = count()
         if self.cluster.has_tiny_pages:
-            self.config = replace(self.config, paging=draw_paging(self._process_seed()))
+            self.config = replace(self.config, paging=draw_paging(self._process_seed()),
+                                  snapshot=draw_upkeep(self.config.snapshot, self._process_seed()))
         self.pages = self.new_page_files()
         # The recorded runs of the broken variants have neither a background nor a memory limit.
         background = SimulatedBackground(f"{self.address} {self.life}", self.scheduler, self.later,
@@ -165,7 +169,13 @@ class SimulatedNode:
         cluster = self.cluster
         return SimulatedPageFiles(self._process_seed(), self.disk, cluster.paging_counts,
                                   lambda: cluster.faults.running and bool(cluster.faults.kinds),
-                                  is_temporary)
+                                  is_temporary,
+                                  lambda place: place in self.damaged_pages or self.old_copy)
+
+    def check_files(self) -> None:
+        """Stop if a page file has lost its name, as the server's FileCheck does."""
+        if missing := self.pages.missing():
+            raise FilesLostError(f"{self.disk.path(missing[0])}: the file was removed")
 
     def _process_seed(self) -> str:
         return f"{self.cluster.seed} {self.address} {self.scheduler.now_ms}"

@@ -14,12 +14,14 @@ from typing import Any, cast
 from raftnet.errors import StorageError
 from raftnet.storage.disk import Disk
 from raftnet.storage.pagefiles import Extent, PageFiles
+from raftnet.storage.pagetable import Place
 from raftnet.storage.pagethread import PageThread
 from tools.simulation.disk import SimulatedDisk
 from tools.simulation.promises import InvariantError
 
 WRITTEN, READ, PREFETCHED = "pages written", "pages read", "pages prefetched"
 FAILED_WRITES, FAILED_READS, DAMAGED_READS = "failed writes", "failed reads", "damaged reads"
+FOUND_DAMAGE = "reads of damaged pages"
 
 _FILE_BYTES = (1, 100, 1_000, 1 << 20)
 _WORK_CHANCES = (1.0, 0.5, 0.1)             # that waiting work is done at an opportunity
@@ -29,17 +31,27 @@ _GOOD_READS_MAX = 60                        # before it
 
 
 class SimulatedPageFiles(PageFiles):
-    """It adds its activity to `counts`, and injects faults only while `may_fail()` is true."""
+    """It adds its activity to `counts`, and injects faults only while `may_fail()` is true. A read
+    that fails without a fault of the disk is a violation, unless `is_damaged(place)`."""
 
     BLOCK_BYTES = 8
 
     def __init__(self, seed: str, disk: SimulatedDisk, counts: Counter[str],
-                 may_fail: Callable[[], bool], is_temporary: bool = False) -> None:
+                 may_fail: Callable[[], bool], is_temporary: bool = False,
+                 is_damaged: Callable[[Place], bool] = lambda place: False) -> None:
         chosen = random.Random(f"page files {seed}")
         super().__init__(cast(Disk, _UnreliableDisk(chosen, disk, counts, may_fail)), is_temporary)
         self.FILE_BYTES = chosen.choice(_FILE_BYTES)
+        self.places: list[Place] = []       # of all pages that this process has had
         self._counts = counts
+        self._simulated_disk = disk
+        self._is_damaged = is_damaged
         self._thread = self.thread = _SimulatedThread(chosen, self.free_dead)
+
+    def adopt(self, index: int, places: list[Place]) -> list[Extent]:
+        """As PageFiles.adopt."""
+        self.places += places
+        return super().adopt(index, places)
 
     def write(self, pieces: list[bytes | bytearray]) -> list[Extent]:
         """As PageFiles.write."""
@@ -49,6 +61,7 @@ class SimulatedPageFiles(PageFiles):
             self._counts[FAILED_WRITES] += 1
             raise
         self._counts[WRITTEN] += len(extents)
+        self.places += (extent.place for extent in extents)
         return extents
 
     def read(self, extent: Extent) -> bytes:
@@ -62,6 +75,18 @@ class SimulatedPageFiles(PageFiles):
         """As PageFiles.read_part."""
         self._counts[READ] += 1
         return super().read_part(extent, start, size)
+
+    def read_place(self, place: Place) -> bytes:
+        """As PageFiles.read_place."""
+        failures = self._simulated_disk.failures
+        try:
+            return super().read_place(place)
+        except StorageError as error:
+            if self._is_damaged(place):
+                self._counts[FOUND_DAMAGE] += 1
+            elif self._simulated_disk.failures == failures:
+                raise InvariantError(f"a page in use reads back: {error}") from error
+            raise
 
     def prefetch(self, extents: list[Extent]) -> None:
         """As PageFiles.prefetch."""
@@ -141,6 +166,7 @@ class _UnreliableDisk:
         """As Disk.write_at. A write that fails may leave a part of its bytes."""
         if self._chosen.random() < self._write_failure_chance and self._may_fail():
             self._disk.write_at(handle, offset, data[:self._chosen.randint(0, len(data))])
+            self._disk.failures += 1
             raise StorageError(f"{self._disk.directory}: cannot write a page file: I/O error")
         self._disk.write_at(handle, offset, data)
 

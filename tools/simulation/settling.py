@@ -3,7 +3,8 @@
 Rules: every node runs and is reached. Then a leader is there, every client and every operator is
 answered, due schedules tick, all members whose data is whole are equal, emptied and healed nodes
 are members again and no two members share an address, logs are cut, learners are voters unless they
-stay learners, a target that can be reached is reached, and whoever was removed knows it. Finally,
+stay learners, a target that can be reached is reached, and whoever was removed knows it. Nodes
+find the damaged pages of their snapshots by themselves, and free the pages that are dead. Finally,
 neither a follower that was cut off for a while nor a removed node that starts again may depose the
 leader. None of this is required if no quorum of undamaged nodes is left;
 SimulatedCluster.can_decide says when that happens.
@@ -13,14 +14,19 @@ founded a cluster of itself where no member was, is emptied and told whom to ask
 """
 
 from collections.abc import Callable
+from functools import partial
 
 from raftnet.machine.snapshot.state import encode_state
 from raftnet.node.membership.phases import Phase
 from raftnet.node.state import Start
 from raftnet.raft.membership import Membership
+from raftnet.wire.frames import Kind
+from raftnet.wire.snapshots import encode_take_snapshot
 from tools.simulation.diskwork import DiskProfile
 from tools.simulation.network import NetworkProfile
 from tools.simulation.node import SimulatedNode
+from tools.simulation.operators import SimulatedOperator
+from tools.simulation.pagerules import unreadable, what_leaks
 from tools.simulation.promises import InvariantError
 from tools.simulation.snapshotrules import why_too_long
 
@@ -57,6 +63,8 @@ class Settling:
                 self._end_schedules()
             self._drain()
             self.converge()
+            if cluster.has_tiny_pages:
+                self._await_freed_pages()
             self._await(self._who_is_owed_an_answer)
             self._cut_off_a_follower()
         except _Stuck:
@@ -80,6 +88,7 @@ class Settling:
             node.disk.full = False
             node.disk.fail_at(0)
             node.down_until_ms = 0
+            node.dies_switching = False
             if node.running and node.paused:
                 node.resume()
         for node in list(cluster.nodes.values()):
@@ -92,7 +101,7 @@ class Settling:
 
     def converge(self) -> None:
         """Wait until all members have the same state."""
-        self._await(self._what_is_missing)
+        self._await(lambda: self._who_has_damaged_pages() or self._what_is_missing())
         self._check_states()
 
     def _who_is_waiting(self) -> str:
@@ -123,6 +132,27 @@ class Settling:
             self._await(lambda: "" if drainer.idle else "the queue is not empty")
             if len(drainer.received) == before:
                 break
+
+    def _await_freed_pages(self) -> None:
+        """A snapshot also pins the pages that were alive outside the machine when it was ordered.
+        So a node that seems to leak gets a newer entry, and takes another snapshot."""
+        cluster = self._cluster
+        for node in list(cluster.nodes.values()):
+            if cluster.invariants.membership.member(node.node_id) is not None:
+                self._await(partial(self._what_leaks, node))
+        self._await(self._who_is_waiting)
+
+    def _what_leaks(self, node: SimulatedNode) -> str:
+        if not node.running:
+            return f"{node.address} is not running"
+        cluster, leak = self._cluster, what_leaks(node)
+        if leak and cluster.clients[0].idle and node.replica.snapshots.is_idle and not (
+                node.replica.snapshots._kept):
+            cluster.clients[0].drain()
+            cluster.operators.append(SimulatedOperator(
+                cluster, len(cluster.operators), Kind.TAKE_SNAPSHOT, encode_take_snapshot(True),
+                node.address))
+        return leak
 
     def _await(self, what_is_missing: Callable[[], str]) -> None:
         """Until nothing is missing."""
@@ -218,6 +248,17 @@ class Settling:
                    for m in membership.members)
 
     # --- what a person does
+
+    def _who_has_damaged_pages(self) -> str:
+        """A node verifies only its snapshot's pages by itself. It may never read other damaged
+        pages, so a restart drops those."""
+        for node in self._cluster.nodes.values():
+            if node.damaged_pages:
+                snapshot = node.state.store.snapshot if node.running else None
+                if node.running and not (snapshot and unreadable(node.disk, snapshot.pages)):
+                    node.crash(power_loss=False)
+                return f"{node.address} has not found its damaged pages"
+        return ""
 
     def _help_who_asks_in_vain(self) -> None:
         cluster = self._cluster

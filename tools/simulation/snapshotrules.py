@@ -10,8 +10,8 @@ from raftnet.raft.install import installing_to
 from raftnet.raft.membership import Membership
 from raftnet.raft.types import SnapshotMeta
 from raftnet.storage.currentfiles import Compaction
-from raftnet.storage.pagetable import file_number
 from raftnet.storage.snapshot import MADE_PREFIX
+from tools.simulation.pagerules import page_file_names
 from tools.simulation.promises import InvariantError
 
 _SLACK_BYTES = 4_000        # of the entries of one turn
@@ -91,7 +91,7 @@ def why_too_long(node) -> str:
     if kept > max(limits.tail_bytes, limits.log_bytes_min, grown) + _SLACK_BYTES:
         return f"the log of {node.address} keeps {kept} bytes before its snapshot"
     made = [name for name in node.disk.list() if name.startswith(MADE_PREFIX)
-            and not file_number(name.removeprefix(MADE_PREFIX))]
+            and name not in page_file_names(node.disk).values()]
     if len(made) > 1:
         return f"{node.address} keeps {', '.join(made)}"
     return ""
