@@ -1,4 +1,4 @@
-"""In a prefetching pool, quick jobs that end during an acknowledgement share the next one."""
+"""In a prefetching pool, quick jobs wait briefly to share their acknowledgement."""
 
 import asyncio
 import copy
@@ -11,7 +11,7 @@ from raftnet.client.workers import pacing, settling
 from raftnet.client.workers.process import Job
 from raftnet.client.workers.settling import Settling
 from tests.workers import test_replacing
-from tests.workers.pools import PoolCase
+from tests.workers.pools import LIMIT_S, PoolCase
 
 HOUR_S = 3_600.0
 
@@ -25,10 +25,11 @@ class BehindOneRequest(test_replacing.IntakeCase):
         self.queue.enqueue_batch(list("abcdefghijklmnopqrstuvwxyz"), keep_s=60)
         self.fill(capacity)
         self.settling = Settling(self.connection, mock.Mock(), self.spawn, self.intake,
-                                 pacing=pacing.Pacing())
+                                 pacing=pacing.Pacing(lambda: self.has_ready))
         self.sent, self.answered = [], asyncio.Event()
         for name, place in (("_acknowledge", 0), ("_send", 1)):
             setattr(self.settling, name, self.delayed(getattr(self.settling, name), place))
+        self.has_ready = False
         self.end(result=result)
         self.assertEqual(self.sent, [1])
 
@@ -60,6 +61,17 @@ class BehindOneRequest(test_replacing.IntakeCase):
         self.assertEqual((self.requests(), self.ready()), (["ACK LEASE_WITH"] * 2, "fghijklmnopq"))
         self.end()
         self.assertEqual(self.answer()[0], [1, 4, 1])
+
+    def test_while_messages_are_ready_they_wait_also_after_the_reply(self):
+        self.begin()
+        self.has_ready = True
+        self.end(2)
+        self.answered.set()
+        self.runner.run(asyncio.wait_for(self.tasks[0], LIMIT_S))
+        self.end(4)
+        self.wait()
+        self.end(6)
+        self.assertEqual(self.answer()[0], [1, 6, 6])
 
     def test_they_wait_only_briefly_for_a_reply_that_does_not_come(self):
         self.begin(wait_s=0.001)

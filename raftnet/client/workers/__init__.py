@@ -8,7 +8,7 @@ The pool's own process runs none of the user's code, so that code cannot delay l
     settling.py     acknowledges, retries or rejects the messages of finished jobs
     stalls.py       lends the room of queues whose shard does not answer to the others
     gathering.py    lets workers with very short jobs share that request
-    pacing.py       does that in a prefetching pool, by keeping one such request in flight
+    pacing.py       does that in a prefetching pool, whose workers continue meanwhile
     cluster.py      sends requests in the background, and retries them
     combined.py     sends an acknowledgement and the leases that follow it in one request
     process.py      the handle on one worker process; enforces the time limit

@@ -94,7 +94,7 @@ class Supervisor:
         prefetches = options.prefetch > options.concurrency
         self._settling = Settling(cluster, log, self._spawn, self._intake,
                                   None if prefetches else Gathering(),
-                                  Pacing() if prefetches else None)
+                                  Pacing(lambda: bool(self._intake.ready)) if prefetches else None)
 
     def stop(self, hurry: bool = False) -> None:
         """Start no more jobs. With `hurry`, do not wait for the running ones either."""
