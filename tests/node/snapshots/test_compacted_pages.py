@@ -3,7 +3,13 @@
 import unittest
 
 from raftnet.wire import messagecommands
-from tests.node.snapshots.test_backlog import BODIES, BODY_BYTES, NEVER, BacklogCase, page_bytes
+from tests.node.snapshots.test_backlog import (
+    BODIES,
+    BODY_BYTES,
+    NEVER,
+    BacklogCase,
+    page_bytes,
+)
 
 
 class TestCompaction(BacklogCase):
