@@ -34,6 +34,7 @@ from raftnet.wire.snapshots import (
 
 _BEHIND_ENTRIES_MAX = 1_000     # of what is committed: as many as a turn applies out of the file
 _BEHIND_BYTES_MAX = 32 << 20    # the same in bytes, because entries may be large
+_WAITING_WEIGHT = 5             # of paged messages, so that they cost other traffic little
 _FULL = "this node's disk is full: free up disk space"
 
 
@@ -123,9 +124,9 @@ class Snapshots:
         """Compare the files with the state and the free space; call this about twice a second."""
         state = self._state
         self._release_pages()
-        self._backlog.update(self._current, self._cost_bytes)
+        self._backlog.update(self._current, self._cost_bytes())
         self.footprint.update(self.is_idle, self._backlog.paged_bytes)
-        self.replay.update(self.index, self._cost_bytes)
+        self.replay.update(self.index, self._cost_bytes())
         if (self.is_idle and self.replay.needs_check(self.index)
                 and not (state.machine.is_lent or state.disk_full)):
             self._begin_order("")
@@ -168,17 +169,17 @@ class Snapshots:
     @property
     def _trigger_bytes(self) -> int:
         """How much of the log there may be behind the snapshot."""
-        return max(self._config.log_bytes_min, self._config.log_per_snapshot * self._cost_bytes)
+        return max(self._config.log_bytes_min,
+                   self._config.log_per_snapshot * self._cost_bytes(_WAITING_WEIGHT))
 
-    @property
-    def _cost_bytes(self) -> int:
+    def _cost_bytes(self, weight: int = 1) -> int:
         """The work of a snapshot, as the size of a file. A paged message takes few bytes in the
         file, but as long to encode as a small message."""
         current = self._current
         if current is None:
             return 0
-        return current.file_bytes + min(current.meta.size - current.file_bytes,
-                                        self._config.paged_message_bytes * self.footprint.messages)
+        paged = weight * self._config.paged_message_bytes * self.footprint.messages
+        return min(current.file_bytes + paged, current.meta.size)
 
     @property
     def _is_late(self) -> bool:

@@ -115,7 +115,7 @@ class TestPages(BacklogCase):
             self.assertEqual(self.node.replica.snapshots.index > 0, is_saved)
 
     def test_snapshots_are_rarer_beside_many_paged_messages(self):
-        for weight, counts in ((0, range(3, 10)), (100, range(2))):
+        for weight, counts in ((0, range(3, 10)), (20, range(2))):
             self.start(paged_message_bytes=weight)
             self.fill()
             self.take()
