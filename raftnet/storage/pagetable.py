@@ -65,16 +65,16 @@ def verified(data: bytes, place: Place, path: str) -> bytes:
     return data
 
 
-def extend_checksum(checksum: int, place: Place) -> int:
-    """Return `crc32(page, checksum)` without reading the page."""
-    steps, rest = divmod(place.size, _STEP_BYTES)
+def extend_checksum(checksum: int, size: int, own_checksum: int) -> int:
+    """Return `crc32(data, checksum)`, given only the size of the data and `crc32(data)`."""
+    steps, rest = divmod(size, _STEP_BYTES)
     checksum, factor, product = _shift(checksum, rest), _factor(steps), 0
     while checksum:         # multiplies the two polynomials
         if checksum & _ONE:
             product ^= factor
         checksum = checksum << 1 & 0xFFFFFFFF
         factor = factor >> 1 ^ _POLYNOMIAL if factor & 1 else factor >> 1
-    return product ^ place.checksum
+    return product ^ own_checksum
 
 
 def _shift(checksum: int, count: int) -> int:

@@ -53,6 +53,7 @@ _LOW_32 = 0xFFFFFFFF
 FOOTER = struct.Struct(">QI8s")     # offset of the page table, checksum of the complete form, magic
 FOOTER_MAGIC = b"RN-PAGES"
 _PAGE_END = b"\0"                   # follows each page, so that no message can imitate the footer
+_LARGE_BYTES = 32 * 1024
 _TABLE_BYTES = 3_000 * pagetable.ROW.size       # of one block
 _COPY_ADVICE = ": use a copy of the whole data directory, or a file made by the backup command"
 
@@ -124,8 +125,12 @@ def page_prefix(name: str) -> str:
 
 def _page_head(place: Place, offset: int, header_checksum: int) -> bytes:
     """Return the head of a page's block at `offset` of the complete form."""
-    check = crc32(_PAGE_END, pagetable.extend_checksum(header_checksum ^ offset & _LOW_32, place))
-    return BLOCK_HEAD.pack(place.size + len(_PAGE_END), check)
+    return BLOCK_HEAD.pack(place.size + len(_PAGE_END),
+                           _piece_checksum(place, header_checksum ^ offset & _LOW_32))
+
+
+def _piece_checksum(place: Place, seed: int) -> int:
+    return crc32(_PAGE_END, pagetable.extend_checksum(seed, place.size, place.checksum))
 
 
 def _block_bytes(place: Place) -> int:
@@ -141,8 +146,8 @@ def _table_pieces(places: list[Place], start: int, checksum: int,
         yield table[first:first + _TABLE_BYTES]
     offset = start
     for place in places:
-        checksum = crc32(_page_head(place, offset, header_checksum), checksum)
-        checksum = crc32(_PAGE_END, pagetable.extend_checksum(checksum, place))
+        head = _page_head(place, offset, header_checksum)
+        checksum = _piece_checksum(place, crc32(head, checksum))
         offset += _block_bytes(place)
     yield FOOTER.pack(start, END.unpack(encode_end(offset, checksum))[2], FOOTER_MAGIC)
 
@@ -298,13 +303,21 @@ class SnapshotFile:
         checksum = crc32(self._read(0, end))
         for offset, head, piece in self._blocks(end):
             if known is None:
-                checksum = crc32(piece, crc32(head, checksum))
+                checksum = self._add_block(checksum, offset, head, piece)
             end = offset + len(head) + len(piece)
             if offset < self._starts[0]:
                 yield piece
         self._check_end(end, checksum if known is None else known)
         if known is None:
             self._verified_checksum = checksum
+
+    def _add_block(self, checksum: int, offset: int, head: bytes, piece: bytes) -> int:
+        """Extend the file's checksum by a verified block. A large piece is not scanned again."""
+        checksum = crc32(head, checksum)
+        if len(piece) < _LARGE_BYTES:
+            return crc32(piece, checksum)
+        seed = self._header.checksum ^ offset & _LOW_32
+        return pagetable.extend_checksum(checksum ^ seed, *BLOCK_HEAD.unpack(head))
 
     def page_pieces(self) -> Iterator[bytes]:
         """Yield the remaining pieces of the complete form, each verified. Raises DamagedError."""
@@ -377,17 +390,25 @@ class SnapshotFile:
         """Return bytes of the complete form, for a transfer; fewer only where it ends. The receiver
         verifies them."""
         starts, end = self._starts, offset + count
+
+        def wanted(start: int, size: int) -> slice:
+            return slice(min(max(0, offset - start), size), min(max(0, end - start), size))
+
         parts = [self._read(offset, min(end, starts[0]) - offset)] if offset < starts[0] else []
-        if self.pages and end > starts[0]:
-            first, last = max(0, bisect_right(starts, offset) - 1), bisect_right(starts, end - 1)
-            blocks = []
-            for number, (place, data) in enumerate(self._read_pages(self.pages[first:last]), first):
-                blocks += (_page_head(place, starts[number], self._header.checksum),
-                           data.ljust(place.size, b"\0"), _PAGE_END)
-            if end > starts[-1]:
-                blocks.append(END.pack(0, self.meta.size, self.meta.checksum))
-            parts.append(b"".join(blocks)[max(0, offset - starts[first]):end - starts[first]])
-        return b"".join(parts)
+        if not self.pages:
+            return b"".join(parts)
+        numbers = range(max(0, bisect_right(starts, offset) - 1),
+                        min(bisect_right(starts, end - 1), len(self.pages)))
+        cuts = [(self.pages[n], wanted(starts[n] + BLOCK_HEAD.size, self.pages[n].size))
+                for n in numbers]
+        found = self._read_pages([page._replace(offset=page.offset + cut.start,
+                                                size=cut.stop - cut.start) for page, cut in cuts])
+        for (part, data), n in zip(found, numbers):
+            head = _page_head(self.pages[n], starts[n], self._header.checksum)
+            parts += (head[wanted(starts[n], len(head))], data.ljust(part.size, b"\0"),
+                      _PAGE_END[wanted(starts[n + 1] - 1, 1)])
+        mark = END.pack(0, self.meta.size, self.meta.checksum)
+        return b"".join((*parts, mark[wanted(starts[-1], END_BYTES)]))
 
     def _read(self, offset: int, count: int) -> bytes:
         return self._disk.read_at(self._handle, offset, count)

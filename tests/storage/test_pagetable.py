@@ -24,8 +24,7 @@ class ChecksumTest(unittest.TestCase):
         for size in (0, 1, 1023, 1024, 1025, 131_072, *chance.sample(range(2_000_000), 5)):
             data = chance.randbytes(size)
             for before in (0, 0xFFFFFFFF, chance.getrandbits(32)):
-                self.assertEqual(extend_checksum(before, Place(1, 0, size, crc32(data))),
-                                 crc32(data, before))
+                self.assertEqual(extend_checksum(before, size, crc32(data)), crc32(data, before))
 
 
 class CompleteFormTest(unittest.TestCase):
