@@ -81,8 +81,7 @@ def why_too_long(node) -> str:
     """In words, where a node's log should be cut and is not; "": it is as short as it may be."""
     store, limits = node.state.store, node.config.snapshot
     held = store.snapshot.meta if store.snapshot is not None else None
-    grown = max(limits.log_bytes_min, limits.log_per_snapshot * (
-        store.snapshot.file_bytes if held else 0))
+    grown = max(limits.log_bytes_min, limits.log_per_snapshot * (held.size if held else 0))
     behind = store.bytes_behind(held.index if held else 0)
     if behind > grown + _SLACK_BYTES:
         return (f"{node.address} has {behind} bytes of log after its snapshot, but should take a "
