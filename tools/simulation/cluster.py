@@ -447,7 +447,9 @@ class SimulatedCluster:
             for watcher in self.watchers:
                 watcher.look_back(applied)
         for node in self.nodes.values():
-            if node.running and not self.is_foreign(node) and not node.damaged_pages:
+            # A lent machine may hold a part of the entry after its applied index.
+            if node.running and not (self.is_foreign(node) or node.damaged_pages
+                                     or node.state.machine.is_lent):
                 self.work_history.look_into(node.address, node.state.machine,
                                             self.scheduler.now_ms)
         model = self.work_history.check()

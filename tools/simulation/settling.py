@@ -195,6 +195,8 @@ class Settling:
             replica = node.replica
             if replica.state.phase is not Phase.RUNNING or cluster.is_foreign(node):
                 return f"{node.address} has not joined the cluster"
+            if replica.state.machine.is_lent:
+                return f"{node.address} is still applying an entry"
             if membership.member(node.node_id) is None:
                 if not replica.state.is_removed and self._reaches_a_member(node, membership):
                     return f"{node.address} does not know that it was removed"
