@@ -10,6 +10,7 @@ from struct import Struct
 
 from raftnet.raft.entry import HEADER_BYTES, Entry, EntryKind
 from raftnet.raft.log import RaftLog
+from raftnet.storage.store import Store
 
 _unpack_stamp = Struct(">Q").unpack_from
 
@@ -22,8 +23,9 @@ def stamp_of(batch: Entry) -> int:
 class ReplicatedTime:
     """The time that this node would write into a batch."""
 
-    def __init__(self, log: RaftLog, applied_time_ms: int = 0):
+    def __init__(self, log: RaftLog, store: Store, applied_time_ms: int = 0):
         self._log = log
+        self._store = store
         self.stamp_ms = applied_time_ms     # the last stamp in the log or the snapshot ...
         self._came_ms = 0       # ... and when it came, by our clock
         self._seen_to = 0       # the log is looked through up to here ...
@@ -51,11 +53,13 @@ class ReplicatedTime:
             return
         replaced = log.epoch != self._epoch
         index = log.last_index
-        lowest = log.memory_from if replaced else max(log.memory_from, self._seen_to + 1)
+        lowest = max(log.base_index, 0 if replaced else self._seen_to) + 1
         self._epoch, self._seen_to = log.epoch, log.last_index
         while index >= lowest:
-            entry = log.entry(index)
-            if entry.kind == EntryKind.BATCH:
+            # Soon after a start, the last batch may be neither in memory nor applied.
+            entry = log.entry(index) if index >= log.memory_from else next(
+                iter(self._store.read_entries(index, 1, index)), None)
+            if entry is not None and entry.kind == EntryKind.BATCH:
                 self.stamp_ms = stamp_of(entry)
                 self._came_ms = now_ms
                 return

@@ -105,8 +105,8 @@ def _without_waits(real):
 
 
 def _began_at_zero(real):
-    def begin(time, log, applied_time_ms=0):
-        real(time, log, 0)
+    def begin(time, log, store, applied_time_ms=0):
+        real(time, log, store, 0)
         time._seen_to, time._epoch = log.last_index, log.epoch
     return begin
 

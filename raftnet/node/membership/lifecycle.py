@@ -101,7 +101,7 @@ class Lifecycle:
         if log.snapshot is not None:
             state.founded = log.snapshot.membership.founded
         self._snapshots.begin()
-        state.time = ReplicatedTime(log, state.machine.time_ms)
+        state.time = ReplicatedTime(log, state.store, state.machine.time_ms)
         state.time.follow(state.now_ms, state.machine.time_ms)
         state.peers_changed = True
         state.check_state_version(state.raft.membership)

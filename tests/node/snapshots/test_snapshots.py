@@ -177,7 +177,8 @@ class TestMaking(SnapshotCase):
 class TestReplicatedTime(SnapshotCase):
     """Stamps never decrease, whatever of the log is in memory."""
 
-    def test_after_a_restart_whose_tail_in_memory_is_replaced(self):
+    def restart_old_leader(self):
+        """Return the nodes, the address of one whose tail will be replaced, and the last stamp."""
         config = small(log_bytes_min=1_000_000)
         config.raft.log_memory_bytes_max = 3_000
         nodes = self.begin(config)
@@ -199,6 +200,19 @@ class TestReplicatedTime(SnapshotCase):
         nodes.cut.clear()
         nodes.run_until(lambda: nodes.serving() is not None)
         nodes.revive(address)
+        return nodes, address, time_ms
+
+    def test_a_tail_is_replaced_before_anything_is_applied(self):
+        """The node could become the leader now, and its last batch is only in the file."""
+        nodes, address, time_ms = self.restart_old_leader()
+        node = nodes.nodes[address]
+        with mock.patch.object(node.replica.applier, "apply"):
+            nodes.run_until(lambda: node.state.raft.log.epoch and node.state.time.has_seen(
+                node.state.raft.log))
+        self.assertEqual(node.state.time.stamp_ms, time_ms)
+
+    def test_after_a_restart_whose_tail_in_memory_is_replaced(self):
+        nodes, address, time_ms = self.restart_old_leader()
         nodes.run_until(lambda: nodes.settled() and len(nodes.alive()) == 3)
         replica = nodes.nodes[address].replica
         nodes.serving().state.raft.transfer(replica.state.node_id)
