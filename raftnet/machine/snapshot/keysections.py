@@ -13,7 +13,6 @@ from raftnet.machine.snapshot.sectionitems import take
 
 _COUNTERS = struct.Struct(">QQ")            # next delivery, version of the keys
 _KEY = struct.Struct(">QQI")                # after the name: version, expiry, length of the value
-_U32 = struct.Struct(">I")
 _LENGTHS = [bytes((length,)) for length in range(256)]      # before a name
 
 
@@ -69,15 +68,16 @@ class KeyLoader:
         self._kv = machine.executor.kv
         self._name = b""            # of the last key
 
-    def item(self, piece: bytes, offset: int, first: bool) -> int:
-        """Load all keys of a piece in the call for its first one, and return the offset after
-        them."""
-        if not first:
-            return offset
+    def item(self, piece: bytes, offset: int, _: bool) -> int:
+        """One key; the offset behind it."""
+        return self.items(piece, offset, 1)
+
+    def items(self, piece: bytes, offset: int, count: int) -> int:
+        """Load so many keys in one loop, and return the offset after them."""
         names, items, last = [], [], self._name
         unpack, version_max = _KEY.unpack_from, self._kv.version
         try:
-            for _ in range(_U32.unpack_from(piece, offset - _U32.size)[0]):     # the piece's count
+            for _ in range(count):
                 name_end = offset + 1 + piece[offset]
                 name = piece[offset + 1:name_end]
                 version, expires_ms, size = unpack(piece, name_end)

@@ -16,6 +16,7 @@ from raftnet.errors import MalformedError
 from raftnet.machine.machinestate import MachineState
 from raftnet.machine.snapshot.bodies import BodyReader, BodyWriter
 from raftnet.machine.snapshot.pagetable import PAGES_SINCE, PageTable
+from raftnet.machine.snapshot.keysections import KeyLoader
 from raftnet.machine.snapshot.sectionitems import PIECE_BYTES, PIECE_HEAD_BYTES
 from raftnet.machine.snapshot.sections import Loader, SectionNumber, sections_of
 from raftnet.wire.operations import STATE_VERSION
@@ -134,9 +135,12 @@ class PieceLoader:
         if not 1 <= count <= PIECE_ITEMS_MAX:
             raise MalformedError(f"invalid snapshot: a piece has an invalid item count ({count})")
         self._count_input(piece)
-        item, offset = self._loaders[number].item, _PIECE.size
-        for place in range(count):
-            offset = item(piece, offset, place == 0)
+        loader, offset = self._loaders[number], _PIECE.size
+        if isinstance(loader, KeyLoader):
+            offset = loader.items(piece, offset, count)
+        else:
+            for place in range(count):
+                offset = loader.item(piece, offset, place == 0)
         if offset != len(piece):
             raise MalformedError(f"invalid snapshot: {len(piece) - offset} unexpected bytes after "
                                  "the items of a piece")

@@ -30,7 +30,8 @@ def page_bytes(node):
 class BacklogCase(SnapshotCase):
     def start(self, addresses=ADDRESSES[:1], **limits):
         paging = PagingConfig(share_bytes=4_000, page_bytes=1_999, write_bytes=1, check_bytes=0)
-        self.nodes = self.begin(replace(small(**{"paged_message_bytes": 0} | limits), paging=paging), addresses)
+        config = small(**{"paged_message_bytes": 0} | limits)
+        self.nodes = self.begin(replace(config, paging=paging), addresses)
         self.node = self.nodes.serving()
         chance = random.Random(1)
         self.bodies = [chance.randbytes(BODY_BYTES // 2).hex().encode() for _ in range(BODIES)]
