@@ -15,8 +15,8 @@ from typing import Any
 from raftnet.errors import MalformedError
 from raftnet.machine.machinestate import MachineState
 from raftnet.machine.snapshot.bodies import BodyReader, BodyWriter
-from raftnet.machine.snapshot.pagetable import PAGES_SINCE, PageTable
 from raftnet.machine.snapshot.keysections import KeyLoader
+from raftnet.machine.snapshot.pagetable import PAGES_SINCE, PageTable
 from raftnet.machine.snapshot.sectionitems import PIECE_BYTES, PIECE_HEAD_BYTES
 from raftnet.machine.snapshot.sections import Loader, SectionNumber, sections_of
 from raftnet.wire.operations import STATE_VERSION

@@ -255,7 +255,8 @@ class Snapshots:
             return
         if not order.name:
             self._order = None
-            self.replay.checked(self._replayed_index, reason)
+            if state.raft.log.snapshot_index == self._replayed_index:   # else an install came first
+                self.replay.checked(self._replayed_index, reason)
             return
         if state.store.disk.exists(order.name):
             state.store.disk.remove(order.name)     # a part of it: it takes up space

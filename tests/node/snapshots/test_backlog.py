@@ -212,6 +212,17 @@ class TestAbsentMember(BacklogCase):
         self.write_log(1)
         self.nodes.run_until(lambda: self.absent.state.store.snapshot.pages)
 
+    def test_a_check_that_an_install_overtakes_is_no_failure(self):
+        self.leave(absent_ms=0)
+        self.write_log(150)
+        self.nodes.revive(self.absent.begin.address)
+        snapshots_of = self.absent.replica.snapshots
+        order = snapshots_of._begin_order("")
+        with mock.patch.object(self.nodes, "make_snapshot"):
+            self.nodes.run_until(lambda: snapshots_of.index > order.index)
+        snapshots_of.failed(order, "the entry is not available")
+        self.assertEqual(snapshots_of.replay.failure, "")
+
 
 class TestReplay(BacklogCase):
     def test_many_small_commands_cause_a_snapshot(self):
