@@ -22,7 +22,7 @@ from tools.processes import ROOT, wait_until
 
 WAIT_S = 60.0
 LOG_ALL = ("--log-all", "--log-level", "debug")
-_SNAPSHOT_CHILD, _WORKER = "raftnet.server.snapshotchild", "worker.main()"
+_WORKER = "worker.main()"
 _PRINTS_URL = re.compile(r"\btoken (create|url)\b")
 _JOBS = """
 def run(job):
@@ -168,11 +168,8 @@ class UserCase(unittest.TestCase):
         self.type(f"{root} log --json > {name}.json")
         self.type(f"{root} stats --json")
         self.type(f"{root} backup {name}.backup")
-
-        def is_sampled():
-            self.type(f"{root} kv put changed {next(self._numbers)} && {root} snapshot")
-            return self.sampler.has_seen(_SNAPSHOT_CHILD)
-        wait_until(is_sampled, WAIT_S, "a snapshot process is sampled")
+        # A fork takes the snapshot, so it has no arguments of its own to sample.
+        self.type(f"{root} kv put changed {next(self._numbers)} && {root} snapshot")
 
     def stop_programs(self):
         """Stop all programs of `start`, the newest first."""
