@@ -125,7 +125,8 @@ class PageFiles:
             file = self._last = self._create()
         try:
             self._disk.write_at(file.handle, file.size, b"".join(
-                piece.ljust(self._whole_blocks(len(piece)), b"\0") for piece in pieces))
+                part for piece in pieces
+                for part in (piece, bytes(-len(piece) % self.BLOCK_BYTES))))
         except StorageError:
             with contextlib.suppress(StorageError):
                 self._disk.truncate(file.handle, file.size)

@@ -34,11 +34,12 @@ class Replay:
         self._commands, self.wants_snapshot = self._count_commands(), False
 
     def update(self, index: int, cost_bytes: int) -> None:
-        """Ask for a snapshot if many commands follow the one at `index`. Their log must be larger
-        than `cost_bytes`, so that the cost of snapshots stays proportional to the work."""
+        """Ask for a snapshot if many commands follow the one at `index`. Their log must be worth
+        its `cost_bytes`, so that the cost of snapshots stays proportional to the work."""
         most = max(self._config.commands_max, self._config.log_bytes_min // _COMMAND_BYTES)
         if (self._count_commands() - self._commands > most
-                and self._state.store.bytes_behind(index) > cost_bytes):
+                and self._state.store.bytes_behind(index)
+                > self._config.log_per_snapshot * cost_bytes):
             self.wants_snapshot = True
 
     def needs_check(self, index: int) -> bool:
