@@ -5,6 +5,7 @@ Exit status: 0 stopped; 1 cannot start or go on, with one clear line; 2 wrong ar
 
 import argparse
 import contextlib
+import gc
 import ipaddress
 import os
 import random
@@ -333,6 +334,7 @@ def _run(address: str, arguments: argparse.Namespace, foreign: Foreign | None,
                     snapshot=SnapshotConfig(log_bytes_min=arguments.snapshot_after,
                                             tail_bytes=arguments.keep_log))
     limit_memory(config, arguments.memory)
+    gc.disable()        # collections would take half of the time to load a snapshot
     actions = ActionLog(address, LEVELS[arguments.log_level], config.log_lines_per_second,
                         arguments.log_all, form=arguments.log_format)
     actions.say("start", "raftnet %s, data directory %s", VERSION,
