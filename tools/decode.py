@@ -138,7 +138,7 @@ def _lines(arguments: argparse.Namespace) -> Iterator[str]:
 
 
 def _explained(lines: Iterator[str], path: str) -> Iterator[str]:
-    """The same lines; if they fail because `path` is a page file, the error says so."""
+    """Yield the lines. If decoding fails because `path` is a page file, the error says so."""
     try:
         yield from lines
     except RaftnetError:

@@ -36,7 +36,8 @@ _Life = tuple[int, int, int, int, int]      # file, offset, size, first epoch, l
 
 @dataclass(slots=True)
 class _Lives:
-    """What extents share with their PageFiles."""
+    """The current epoch, and the lives of dead pages. Extents report here, so that they need no
+    reference to their PageFiles."""
 
     epoch: int = 0
     ended: deque[_Life] = field(default_factory=deque)

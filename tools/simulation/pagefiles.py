@@ -31,8 +31,9 @@ _GOOD_READS_MAX = 60                        # before it
 
 
 class SimulatedPageFiles(PageFiles):
-    """It adds its activity to `counts`, and injects faults only while `may_fail()` is true. A read
-    that fails without a fault of the disk is a violation, unless `is_damaged(place)`."""
+    """The page files of a simulated process. Reads, writes and faults are counted in `counts`, and
+    faults are injected only while `may_fail()` is true. A read that fails without a disk fault
+    violates an invariant, unless `is_damaged(place)` is true."""
 
     BLOCK_BYTES = 8
 

@@ -248,7 +248,8 @@ class Snapshots:
                                 self._made.index, made.file_bytes)
 
     def failed(self, order: SnapshotOrder, reason: str, has_died: bool = False) -> None:
-        """It could not be made; the log stays as it is. `has_died`: without a report."""
+        """Handle a snapshot or a check that failed; the log is not compacted. `has_died` means that
+        the process ended without a result, or could not start."""
         state = self._state
         state.due_ms = 0
         if not self.is_current(order):
