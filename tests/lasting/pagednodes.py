@@ -15,7 +15,7 @@ from tools.decoding.readonlydisk import Progress, open_snapshot
 from tools.processes import LocalCluster, check_digests, wait_until
 
 LIMIT_S = 120.0
-BODY_BYTES = 512
+BODY_BYTES, PAGE_BODIES = 512, 256
 BATCH = 3_000       # 1.5 MiB, so a node checks its budget and starts a write after each batch
 
 
@@ -91,7 +91,8 @@ class PagedCase(unittest.TestCase):
         self.enqueue(name, 0, BATCH)
         place = wait_paged(node, *bodies(name, 0, 1))
         self.enqueue(name, BATCH, 2 * BATCH)
-        wait_paged(node, *bodies(name, BATCH, BATCH + 1))       # so the first write has ended
+        last = 2 * BATCH - PAGE_BODIES - 1      # in the last full page, so no write follows
+        wait_paged(node, *bodies(name, last, last + 1))
         return place
 
     def save(self, name, node):
