@@ -3,7 +3,8 @@
 - A snapshot from the leader: `snapshot.received` is synced; `log.new`, which begins at it, is
   written and synced; then the first is renamed to `snapshot` and the second to `log`, with a sync
   of the directory after each step. A crash between the two renames leaves a snapshot that the log
-  does not fit; the next start finishes the install (opening.py).
+  does not fit; the next start finishes the install (opening.py). If the received file has become a
+  page file, a new `snapshot.received` that refers to it is written first.
 - A snapshot made here: `snapshot.made-<n>` is renamed to `snapshot`. Then `log.new` grows in steps
   beside the log, and is renamed to `log` when it is whole. The log fits the snapshot all the time.
 
@@ -25,9 +26,11 @@ from raftnet.raft.entry import Entry, decode_entry
 from raftnet.raft.types import Compaction, SnapshotMeta
 from raftnet.storage.logfile import NEW_LOG_NAME, LogFile
 from raftnet.storage.metafile import MetaFile
+from raftnet.storage.pagetable import Place
 from raftnet.storage.records import (ENTRY_LEAD_BYTES, HEADER_BYTES, PREFIX_BYTES, LogHeader,
                                      encode_header, encode_prefix)
-from raftnet.storage.snapshot import RECEIVED_NAME, SNAPSHOT_NAME, SYNC_BYTES, SnapshotFile
+from raftnet.storage.snapshot import (RECEIVED_NAME, SNAPSHOT_NAME, SYNC_BYTES, SnapshotFile,
+                                      write_referring)
 
 STEP_BYTES = 512 * 1024         # copied at a time: some 5 ms, and a sync
 STEP_RECORDS = 3_000
@@ -168,6 +171,7 @@ class CurrentFiles:
         self._next_snapshot: SnapshotFile | None = None
         self._received_handle: int | None = None        # of snapshot.received
         self._received_unsynced = 0
+        self.received_pages: list[Place] = []           # see Store.expect_pages
 
     @property
     def compacting(self) -> bool:
@@ -199,6 +203,8 @@ class CurrentFiles:
 
     def write_chunk(self, offset: int, data: bytes) -> None:
         """Bytes of snapshot.received; offset 0 begins the file anew. Not durable on return."""
+        if offset == 0:
+            self._close_received()      # it may have become a page file
         if self._received_handle is None:
             self._received_handle = self._disk.open(RECEIVED_NAME)
         if offset == 0:
@@ -209,6 +215,11 @@ class CurrentFiles:
         if self._received_unsynced >= SYNC_BYTES:   # or the last sync would take too long
             self._disk.sync(self._received_handle)
             self._received_unsynced = 0
+
+    def _close_received(self) -> None:
+        if self._received_handle is not None:
+            self._disk.close(self._received_handle)
+            self._received_handle = None
 
     def install(self, meta: SnapshotMeta) -> None:
         """The received snapshot is the current one from now on, and the log begins at it; durable
@@ -233,9 +244,10 @@ class CurrentFiles:
 
     def _prepare_install(self, meta: SnapshotMeta) -> None:
         """Everything that needs space: both files whole and synced under provisional names."""
-        if self._received_handle is not None:
-            self._disk.close(self._received_handle)
-            self._received_handle = None
+        self._close_received()
+        if self.received_pages:
+            write_referring(self._disk, RECEIVED_NAME, self.received_pages)
+            self.received_pages = []
         snapshot = SnapshotFile.open(self._disk, RECEIVED_NAME)
         assert snapshot.meta == meta, "the caller verified the file"
         kept = self.log if self.log.term_at(meta.index) == meta.term else None

@@ -2,7 +2,8 @@
 
 Pages are only appended, and never synced here: the process that makes a snapshot syncs the files
 first, and the log protects every newer page. Linux frees a page by punching a hole. Other systems
-free a file when its last page is dead.
+free a file when its last page is dead. A snapshot from the leader may become a page file too. Its
+pages are not aligned to blocks, so a page's hole ends where the next page begins.
 
 A page is dead when nothing refers to its Extent. It is freed when also no pinned snapshot was
 ordered during its life. Lives and pins are compared by a counter, the epoch.
@@ -16,6 +17,7 @@ from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import pairwise
 from zlib import crc32
 
 from raftnet.errors import DamagedError, DiskFullError, StorageError
@@ -31,7 +33,7 @@ from raftnet.storage.pagetable import (
 from raftnet.storage.pagethread import PageThread
 from raftnet.storage.snapshot import MADE_PREFIX
 
-_Life = tuple[int, int, int, int, int]      # file, offset, size, first epoch, last epoch
+_Life = tuple[int, int, int, int, int, int]     # file, offset, size, end, first and last epoch
 
 
 @dataclass(slots=True)
@@ -53,15 +55,17 @@ class _File:
 
 
 class Extent:
-    """The place of one page, which is dead once the last reference to this object is gone."""
+    """The place of one page, which is dead once the last reference to this object is gone. Its
+    space, with the padding, reaches to the offset `end`."""
 
-    __slots__ = ("_born", "_lives", "place", "size")
+    __slots__ = ("_born", "_end", "_lives", "place", "size")
 
-    def __init__(self, place: Place, lives: _Lives) -> None:
-        self.place, self.size, self._lives, self._born = place, place.size, lives, lives.epoch
+    def __init__(self, place: Place, end: int, lives: _Lives) -> None:
+        self.place, self.size, self._end = place, place.size, end
+        self._lives, self._born = lives, lives.epoch
 
     def __del__(self) -> None:
-        self._lives.ended.append((*self.place[:3], self._born, self._lives.epoch))
+        self._lives.ended.append((*self.place[:3], self._end, self._born, self._lives.epoch))
 
 
 class PageFiles:
@@ -72,6 +76,8 @@ class PageFiles:
     # A file takes no more pages from this size on. The size doubles with each older file, so that
     # even a backlog of terabytes fits into the descriptors that a node reserves.
     FILE_BYTES = 256 << 20
+    # A received file is taken over only if its pages are this share of it, as the rest is copied.
+    RECEIVED_SHARE_MIN = 0.5
 
     def __init__(self, disk: Disk, is_temporary: bool = False) -> None:
         self.live_bytes = 0                 # of the pages that are not known to be dead
@@ -83,22 +89,52 @@ class PageFiles:
         self._naming = threading.Lock()     # held while a file loses its name
         self._lives = _Lives()
         self._indexes: dict[int, int] = {}  # of the pinned snapshots, by epoch
-        self._pins: set[int] = set()        # those epochs, until the background releases them
+        # Those epochs, until the background releases them, and the only file they pin (0: all).
+        self._pins: dict[int, int] = {}
         self._pinned: list[_Life] = []      # dead, but not freed
         self._thread: PageThread | None = None
 
-    # --- the start
+    # --- pages that are on the disk already
 
     def adopt(self, index: int, places: list[Place]) -> list[Extent]:
         """Pin the snapshot at this index, and return the extents for its table. Call this first."""
+        return self._adopt(index, places)
+
+    def _adopt(self, index: int, places: list[Place], only_file: int = 0) -> list[Extent]:
         for place in places:
             if place.file not in self._files:
                 self._add(_File(place.file, file_name(place.file),
                                 open_file(self._disk, place.file)))
             self._files[place.file].pages += 1
             self.live_bytes += place.size
-        with self.pinning(index):
-            return [Extent(place, self._lives) for place in places]
+        ends = {place: self._whole_blocks(place.offset + place.size) for place in places}
+        ends |= {place: following.offset for place, following in pairwise(sorted(places))
+                 if following.file == place.file}
+        with self.pinning(index, only_file):
+            return [Extent(place, ends[place], self._lives) for place in places]
+
+    def take_over(self, name: str, index: int, places: list[Place]) -> list[Extent]:
+        """Rename a file with the pages of the snapshot at this index to a new page file, and pin
+        them. Returns their extents. Raises StorageError, or DiskFullError if nothing has changed.
+        """
+        extents: list[Extent] = []
+        refusals: list[str] = []
+
+        def work() -> None:
+            number = max(self._files, default=0) + 1
+            try:
+                self._disk.rename(name, file_name(number))
+            except DiskFullError as error:
+                refusals.append(str(error))
+                return
+            extents.extend(self._adopt(
+                index, [place._replace(file=number) for place in places], number))
+
+        self.run(work)
+        self.wait()
+        if refusals:
+            raise DiskFullError(refusals[0])
+        return extents
 
     def sweep(self, places: list[Place]) -> None:
         """Free everything except the adopted pages. Replaying the log writes newer pages again."""
@@ -110,7 +146,7 @@ class PageFiles:
             self._last = file = self._files[place.file]
             if place.offset > file.size:
                 disk.punch_hole(file.handle, file.size, place.offset - file.size)
-            file.size = place.offset + self._whole_blocks(place.size)
+            file.size = self._whole_blocks(place.offset + place.size)
         for file in self._files.values():
             if disk.size(file.handle) > file.size:
                 disk.truncate(file.handle, file.size)
@@ -134,9 +170,9 @@ class PageFiles:
             raise
         extents = []
         for piece in pieces:
-            extents.append(Extent(Place(file.number, file.size, len(piece), crc32(piece)),
-                                  self._lives))
+            place = Place(file.number, file.size, len(piece), crc32(piece))
             file.size += self._whole_blocks(len(piece))
+            extents.append(Extent(place, file.size, self._lives))
             self.live_bytes += len(piece)
         file.pages += len(pieces)
         return extents
@@ -208,12 +244,12 @@ class PageFiles:
                     file.name = file_name(file.number)
 
     @contextlib.contextmanager
-    def pinning(self, index: int) -> Iterator[None]:
+    def pinning(self, index: int, only_file: int = 0) -> Iterator[None]:
         """Pin every page that is alive within this block, for the snapshot at this index."""
         lives = self._lives
         lives.epoch += 1
         self._indexes[lives.epoch] = index
-        self._pins.add(lives.epoch)
+        self._pins[lives.epoch] = only_file
         yield
         lives.epoch += 1
 
@@ -226,10 +262,10 @@ class PageFiles:
             if self._files:
                 self.run(partial(self._release, epoch))
             else:
-                self._pins.remove(epoch)
+                del self._pins[epoch]
 
     def _release(self, epoch: int) -> None:
-        self._pins.remove(epoch)
+        del self._pins[epoch]
         pinned, self._pinned = self._pinned, []
         self._free(pinned)
 
@@ -242,17 +278,17 @@ class PageFiles:
         return bool(self._files)
 
     def _free(self, lives: Iterable[_Life]) -> None:
-        pins = list(self._pins)     # after these pages died, so no later pin includes them
+        pins = self._pins.copy()    # after these pages died, so no later pin includes them
         holes: list[list[int]] = []
         for life in sorted(lives):
-            number, offset, size, first, last = life
-            if any(first <= pin <= last for pin in pins):
+            number, offset, _, end, first, last = life
+            if any(first <= pin <= last and pins[pin] in (0, number) for pin in pins):
                 self._pinned.append(life)
                 continue
             self._files[number].pages -= 1
             if not holes or holes[-1][::2] != [number, offset]:
                 holes.append([number, offset, offset])
-            holes[-1][2] += self._whole_blocks(size)
+            holes[-1][2] = end
         for file in [file for file in self._files.values() if not file.pages]:
             self._remove(file)
         for number, start, end in holes:

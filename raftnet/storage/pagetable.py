@@ -77,6 +77,14 @@ def extend_checksum(checksum: int, size: int, own_checksum: int) -> int:
     return product ^ own_checksum
 
 
+def without_last_zero(checksum: int) -> int:
+    """Return `crc32(data)`, given `crc32(data + b"\\0")`."""
+    checksum ^= 0xFFFFFFFF
+    for _ in range(8):
+        checksum = (checksum ^ _POLYNOMIAL) << 1 | 1 if checksum & _ONE else checksum << 1
+    return checksum ^ 0xFFFFFFFF
+
+
 def _shift(checksum: int, count: int) -> int:
     """Return what `checksum` contributes to a CRC-32 after `count` more bytes."""
     zeros = bytes(count)

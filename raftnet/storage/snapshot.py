@@ -22,7 +22,7 @@ is store.py's. Whoever builds something from `pieces` must not use it before the
 import struct
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator
-from itertools import accumulate, groupby
+from itertools import accumulate, groupby, takewhile
 from operator import attrgetter
 from typing import NamedTuple
 from zlib import crc32
@@ -298,6 +298,10 @@ class SnapshotFile:
 
         Raises CorruptFileError with path and offset.
         """
+        return (piece for _, _, piece in self.blocks(trusts_verify))
+
+    def blocks(self, trusts_verify: bool = False) -> Iterator[tuple[int, bytes, bytes]]:
+        """Like `pieces`, but yield the offset and the head of each piece's block too."""
         end = self._header.end
         known = self._verified_checksum if trusts_verify else None
         checksum = crc32(self._read(0, end))
@@ -306,7 +310,7 @@ class SnapshotFile:
                 checksum = self._add_block(checksum, offset, head, piece)
             end = offset + len(head) + len(piece)
             if offset < self._starts[0]:
-                yield piece
+                yield offset, head, piece
         self._check_end(end, checksum if known is None else known)
         if known is None:
             self._verified_checksum = checksum
@@ -318,6 +322,15 @@ class SnapshotFile:
             return crc32(piece, checksum)
         seed = self._header.checksum ^ offset & _LOW_32
         return pagetable.extend_checksum(checksum ^ seed, *BLOCK_HEAD.unpack(head))
+
+    def page_place(self, offset: int, head: bytes, piece: bytes) -> Place:
+        """Return where the page in this verified block of a complete form is, with file number 0.
+        Raises MalformedError."""
+        if not piece.endswith(_PAGE_END):
+            raise MalformedError("invalid snapshot: a page does not end with a zero byte")
+        own = pagetable.extend_checksum(self._header.checksum ^ offset & _LOW_32,
+                                        *BLOCK_HEAD.unpack(head))
+        return Place(0, offset + len(head), len(piece) - 1, pagetable.without_last_zero(own))
 
     def page_pieces(self) -> Iterator[bytes]:
         """Yield the remaining pieces of the complete form, each verified. Raises DamagedError."""
@@ -425,6 +438,22 @@ class SnapshotFile:
 
     def _damaged(self, offset: int, text: str) -> CorruptFileError:
         return CorruptFileError(self._disk.path(self.name), offset, text)
+
+
+def write_referring(disk, name: str, places: list[Place]) -> None:
+    """Write a snapshot that refers to these pages of a complete form, which has become their page
+    file. The snapshot and the page file are synced. Raises DiskFullError and StorageError."""
+    complete = SnapshotFile.open(disk, pagetable.file_name(places[0].file))
+    try:
+        complete.sync()
+        meta, end = complete.meta, places[0].offset - BLOCK_HEAD.size
+        write_snapshot(disk, name, meta.index, meta.term, meta.membership_index, meta.membership,
+                       meta.digest, complete.cluster_id,
+                       (piece for _, _, piece in takewhile(lambda block: block[0] < end,
+                                                           complete.blocks())), places)
+        disk.punch_hole(complete.handle, 0, places[0].offset)
+    finally:
+        complete.close()
 
 
 def read_header(read, path: str) -> SnapshotHeader:

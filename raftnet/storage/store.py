@@ -33,6 +33,7 @@ from raftnet.storage.damage import Healing
 from raftnet.storage.logfile import LogFile
 from raftnet.storage.metafile import IDENTITY_NAME, Identity, MetaFile, write_identity
 from raftnet.storage.opening import Opened, begin_unfinished, end_unfinished, open_directory
+from raftnet.storage.pagetable import Place
 from raftnet.storage.records import Replayed, Report
 from raftnet.storage.snapshot import RECEIVED_NAME, SNAPSHOT_NAME, SnapshotFile, write_snapshot
 
@@ -193,6 +194,11 @@ class Store:
         """The snapshots that were replaced since the last call, oldest first, each of them once:
         open and readable until the caller closes them. Any one thread may call it."""
         return self._files.take_replaced()
+
+    def expect_pages(self, places: list[Place]) -> None:
+        """Call this before each job with an install. If there are places, the received file has
+        become their page file."""
+        self._files.received_pages = places
 
     @property
     def compacting(self) -> bool:

@@ -8,8 +8,9 @@ from unittest.mock import patch
 from raftnet.errors import StorageError
 from raftnet.machine.paging.pagestore import PageStore
 from raftnet.node.snapshots import capture
-from raftnet.storage import opening, pagefiles
+from raftnet.storage import currentfiles, opening, pagefiles
 from raftnet.storage.pagefiles import PageFiles
+from raftnet.storage.snapshot import SnapshotFile
 from tests.simulation.breaking import Variant, wrapped
 from tests.simulation.broken_jobs import CALM, RUN_MS
 
@@ -17,6 +18,7 @@ _QUICK = {"delay_ms": 5, "jitter_ms": 5}
 _POWER = (_QUICK, 800, ("power loss",))
 _FAILING = (_QUICK, 1_000, ("failing disk", "backup", "backup"))
 _DAMAGE = (_QUICK, 1_000, ("page damage",))
+_BEHIND = (_QUICK, 800, ("left behind",))
 _SMALL = {"log_bytes_min": 4_000, "log_per_snapshot": 0, "retry_ms": 500}
 
 
@@ -62,9 +64,16 @@ def _newest_only(real):
 
 def _ignores_pins(real):
     def _free(files, lives):
-        with patch.object(files, "_pins", set()):
+        with patch.object(files, "_pins", {}):
             real(files, lives)
     return _free
+
+
+def _unsynced(real):
+    def write_referring(disk, name, places):
+        with patch.object(SnapshotFile, "sync", lambda _: None):
+            real(disk, name, places)
+    return write_referring
 
 
 def _unread(real):
@@ -98,6 +107,8 @@ VARIANTS = [
              _POWER, lambda: wrapped(capture, "sync_pages", _skips("sync_directory"))),
     _durable("failed page sync retried", "the next snapshot refers to pages that were dropped",
              _FAILING, lambda: wrapped(capture, "sync_pages", _only_fails)),
+    _durable("received pages not synced", "the installed snapshot refers to pages in the cache",
+             _BEHIND, lambda: wrapped(currentfiles, "write_referring", _unsynced)),
     _durable("page freed too early", "a dead page is freed although a snapshot refers to it",
              CALM, lambda: wrapped(PageFiles, "_free", _ignores_pins)),
     _durable("pages released at the next order", "the next snapshot may never replace theirs",

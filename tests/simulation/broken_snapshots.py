@@ -63,13 +63,13 @@ def _any_transfer(real):
 
 
 def _unverified(file, trusts_verify=False):
-    """The pieces as they stand there."""
+    """The blocks as they stand there."""
     offset = file._header.end
     while True:
-        length, _ = BLOCK_HEAD.unpack(file.read(offset, BLOCK_HEAD.size))
+        length, _ = BLOCK_HEAD.unpack(head := file.read(offset, BLOCK_HEAD.size))
         if not length:
             return
-        yield file.read(offset + BLOCK_HEAD.size, length)
+        yield offset, head, file.read(offset + BLOCK_HEAD.size, length)
         offset += BLOCK_HEAD.size + length
 
 
@@ -205,14 +205,14 @@ VARIANTS = [
             "done", lambda: [wrapped(install, "begin_at_verified", _early_install)], profile=_AWAY,
             run_ms=20_000, limits=_SMALL),
     Variant("snapshot unverified", "checksums of a snapshot's blocks are not looked at",
-            lambda: [patch.object(SnapshotFile, "pieces", _unverified)], profile=_DAMAGE,
+            lambda: [patch.object(SnapshotFile, "blocks", _unverified)], profile=_DAMAGE,
             run_ms=20_000, limits=_SMALL),
     Variant("chunks of two transfers", "what comes of a newer snapshot is put behind an older "
             "one's, and nobody verifies it",
             lambda: [wrapped(install, "on_snapshot", _any_transfer),
                      patch.dict("raftnet.raft.core._STEP", {
                          install.Snapshot: _any_transfer(install.on_snapshot)}),
-                     patch.object(SnapshotFile, "pieces", _unverified)], profile=_LEADERS,
+                     patch.object(SnapshotFile, "blocks", _unverified)], profile=_LEADERS,
             run_ms=20_000, limits=_PIECES),
     Variant("members of the snapshot ignored", "the members stay those of the log",
             lambda: [patch.object(RaftLog, "_begin_memberships", _no_members)], profile=_AWAY,

@@ -9,13 +9,14 @@ import tempfile
 import threading
 import unittest
 from unittest import mock
+from zlib import crc32
 
 from raftnet.errors import DamagedError, DiskFullError, StorageError
 from raftnet.storage import disk, pagethread
 from raftnet.storage.damage import is_provisional
 from raftnet.storage.disk import Disk
 from raftnet.storage.pagefiles import PageFiles
-from raftnet.storage.pagetable import SUSPECT_NAME
+from raftnet.storage.pagetable import SUSPECT_NAME, Place
 from tools.processes import wait_until
 
 KIB = 1024
@@ -207,6 +208,45 @@ class TestStarting(FilesCase):
         self.assertEqual(self.files.missing(), ["pages-1"])
         self.assertRaisesRegex(DamagedError, "pages-1: the file is missing",
                                self.start().adopt, 10, self.places)
+
+
+class TestReceivedFile(FilesCase):
+    def setUp(self):
+        super().setUp()
+        self.pieces = pieces_of(*[64 * KIB - 5] * 6)
+        with open(self.disk.path("received"), "wb") as file:
+            file.write(b"".join(b"between" + piece for piece in self.pieces))
+        self.places = [Place(0, 7 + number * (64 * KIB + 2), len(piece), crc32(piece))
+                       for number, piece in enumerate(self.pieces)]
+
+    def test_dead_pages_return_their_space_and_their_unaligned_neighbours_stay(self):
+        kept = self.files.take_over("received", 10, self.places)[::3]
+        self.release_except()
+        self.assert_hold(kept, self.pieces[::3])
+        if sys.platform == "linux":
+            self.assertAlmostEqual(self.taken_bytes(), 128 * KIB, delta=20 * KIB)
+        places = [extent.place for extent in kept]
+        extents = self.start().adopt(10, places)
+        self.files.sweep(places)
+        self.files.keep()
+        extents += self.files.write([b"new"])
+        self.assertEqual(extents[-1].place.offset % PageFiles.BLOCK_BYTES, 0)
+        self.assert_hold(extents, [*self.pieces[::3], b"new"])
+
+    def test_its_pin_does_not_hold_the_pages_of_the_replaced_state(self):
+        old = self.files.write([b"old"])
+        self.files.take_over("received", 10, self.places)
+        self.files.run(old.clear)
+        self.release_except(10)
+        self.assertEqual(self.names(), ["pages-2"])
+        self.release_except()
+        self.assertEqual(self.names(), [])
+
+    def test_a_full_disk_changes_nothing(self):
+        with mock.patch("os.replace", side_effect=OSError(errno.ENOSPC, "full")):
+            self.assertRaises(DiskFullError, self.files.take_over, "received", 10, self.places)
+        self.assertEqual((self.names(), self.files.live_bytes), (["received"], 0))
+        self.assert_hold(self.files.take_over("received", 10, self.places), self.pieces)
 
 
 class TestErrors(FilesCase):

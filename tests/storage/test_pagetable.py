@@ -8,7 +8,7 @@ from zlib import crc32
 from raftnet.errors import CorruptFileError, DamagedError
 from raftnet.storage import snapshot
 from raftnet.storage.pagetable import ROW, Place, extend_checksum
-from raftnet.storage.snapshot import SnapshotFile, write_snapshot
+from raftnet.storage.snapshot import SnapshotFile, write_referring, write_snapshot
 from tests.storage.building import CLUSTER_ID, MEMBERSHIP, PIECES, disk_with
 from tools.simulation.disk import SimulatedDisk
 
@@ -53,6 +53,18 @@ class CompleteFormTest(unittest.TestCase):
         for offset in range(len(data) + 1):
             for count in (0, 1, 9, 50, len(data)):
                 self.assertEqual(self.file.read(offset, count), data[offset:offset + count])
+
+    def test_the_complete_form_becomes_the_page_file_of_an_equal_snapshot(self):
+        data = self.file.read(0, self.file.meta.size)
+        disk = disk_with("pages-7", data)
+        whole = SnapshotFile.open(disk, "pages-7")
+        places = [whole.page_place(*block)._replace(file=7) for block in whole.blocks()
+                  if block[2] not in PIECES]
+        write_referring(disk, "snapshot", places)
+        file = SnapshotFile.open(disk, "snapshot")
+        self.assertEqual((file.meta, file.pages), (self.file.meta, places))
+        self.assertEqual(file.read(0, len(data)), data)
+        self.assertEqual(disk.used_bytes("pages-7"), len(data) - places[0].offset)
 
     def test_every_flipped_bit_of_the_file_is_found(self):
         data = self.disk.get("snapshot")

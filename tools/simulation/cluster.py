@@ -301,7 +301,7 @@ class SimulatedCluster:
         self.invariants.durable(node, jobs)
         for job in jobs:
             if job.install is not None:
-                self.page_rules.installed(job.install)
+                self.page_rules.installed(node, job.install)
 
     def votes_durable(self, node: SimulatedNode, jobs: list[Job]) -> None:
         """A node's disk is full, but terms and votes of these are on it: their promises leave."""

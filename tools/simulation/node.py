@@ -56,6 +56,7 @@ class SimulatedNode:
         self._node_id = 0               # of the directory when it was opened; 0: not yet
         self.damaged = False            # the directory was damaged, and not opened since
         self.damaged_pages: set[Place] = set()      # a fault hit them, and they may be in use
+        self.received_pages: set[Place] = set()     # of all its processes
         self.times_healed = 0           # the newest of the directory's files that are set aside
         self.down_until_ms = 0          # nobody starts it before
         self.dies_installing = False    # in the midst of the next install
@@ -149,6 +150,7 @@ class SimulatedNode:
             self.config = replace(self.config, paging=draw_paging(self._process_seed()),
                                   snapshot=draw_upkeep(self.config.snapshot, self._process_seed()))
         self.pages = self.new_page_files()
+        self.pages.received = self.received_pages
         # The recorded runs of the broken variants have neither a background nor a memory limit.
         background = SimulatedBackground(f"{self.address} {self.life}", self.scheduler, self.later,
                                          self.turn_soon)

@@ -21,7 +21,7 @@ from tools.simulation.promises import InvariantError
 
 WRITTEN, READ, PREFETCHED = "pages written", "pages read", "pages prefetched"
 FAILED_WRITES, FAILED_READS, DAMAGED_READS = "failed writes", "failed reads", "damaged reads"
-FOUND_DAMAGE = "reads of damaged pages"
+FOUND_DAMAGE, TAKEN_OVER = "reads of damaged pages", "received page files"
 
 _FILE_BYTES = (1, 100, 1_000, 1 << 20)
 _WORK_CHANCES = (1.0, 0.5, 0.1)             # that waiting work is done at an opportunity
@@ -43,7 +43,10 @@ class SimulatedPageFiles(PageFiles):
         chosen = random.Random(f"page files {seed}")
         super().__init__(cast(Disk, _UnreliableDisk(chosen, disk, counts, may_fail)), is_temporary)
         self.FILE_BYTES = chosen.choice(_FILE_BYTES)
+        if self.FILE_BYTES > 1:     # else tiny pages would hardly ever be enough
+            self.RECEIVED_SHARE_MIN = 0
         self.places: list[Place] = []       # of all pages that this process has had
+        self.received: set[Place] = set()   # of the pages in a received snapshot's file
         self._counts = counts
         self._simulated_disk = disk
         self._is_damaged = is_damaged
@@ -53,6 +56,14 @@ class SimulatedPageFiles(PageFiles):
         """As PageFiles.adopt."""
         self.places += places
         return super().adopt(index, places)
+
+    def take_over(self, name: str, index: int, places: list[Place]) -> list[Extent]:
+        """As PageFiles.take_over."""
+        extents = super().take_over(name, index, places)
+        self._counts[TAKEN_OVER] += 1
+        self.received.update(extent.place for extent in extents)
+        self.places += (extent.place for extent in extents)
+        return extents
 
     def write(self, pieces: list[bytes | bytearray]) -> list[Extent]:
         """As PageFiles.write."""

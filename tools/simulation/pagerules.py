@@ -13,7 +13,13 @@ from raftnet.errors import StorageError
 from raftnet.machine.snapshot.state import PAGES_SINCE, encode_state
 from raftnet.raft.types import SnapshotId, SnapshotMeta
 from raftnet.storage.pagetable import Place, file_name, file_number
-from raftnet.storage.snapshot import MADE_PREFIX, SNAPSHOT_NAME, SnapshotFile
+from raftnet.storage.snapshot import (
+    BLOCK_HEAD,
+    END_BYTES,
+    MADE_PREFIX,
+    SNAPSHOT_NAME,
+    SnapshotFile,
+)
 from raftnet.storage.store import Store
 from tools.simulation.disk import SimulatedDisk
 from tools.simulation.promises import InvariantError
@@ -23,6 +29,7 @@ if TYPE_CHECKING:
 
 SNAPSHOTS, STARTS, INSTALLS = "snapshots with pages", "starts with pages", "installs with pages"
 HEALED = "nodes healed of damaged pages"
+_BLOCK_OVERHEAD = BLOCK_HEAD.size + 1       # between two pages of a received file
 
 
 class PageRules:
@@ -66,8 +73,9 @@ class PageRules:
         if node.damaged or node.damaged_pages or node.old_copy:
             node.damaged_pages = unreadable(node.disk, places)
 
-    def installed(self, meta: SnapshotMeta) -> None:
-        """Count a snapshot that a follower has installed."""
+    def installed(self, node: "SimulatedNode", meta: SnapshotMeta) -> None:
+        """Count a snapshot that a follower has installed, and check it like one of its own."""
+        self.switching(node, SNAPSHOT_NAME)
         self._counts[INSTALLS] += meta.identity in self._with_pages
 
 
@@ -100,6 +108,8 @@ def what_leaks(node: "SimulatedNode") -> str:
     for number, name in names.items():
         needed = sum(place.size + -place.size % pages.BLOCK_BYTES
                      for place in places if place.file == number)
+        if received := [place for place in places & pages.received if place.file == number]:
+            needed += len(received) * _BLOCK_OVERHEAD + END_BYTES + 1
         if not needed or node.disk.used_bytes(name) > needed:
             return (f"{node.address} leaks pages: {name} takes {node.disk.used_bytes(name)} bytes, "
                     f"but needs {needed}")

@@ -62,12 +62,17 @@ class PieceLoader:
         self._loaders: dict[int, Loader] = {}
         self._totals: dict[int, int] = {}       # items so far, by section
 
+    @property
+    def awaits_pages(self) -> bool:
+        """Whether the state is complete, and the next piece is a page."""
+        return self._number == _END_SECTION and self._pages.missing > 0
+
     def feed(self, piece: bytes) -> None:
         """The next piece, whole. A millisecond or so, beside the copy of a large message.
 
         Raises MalformedError, also for a layout or a state of a version that is not known here.
         """
-        if self._number == _END_SECTION and self._pages.missing:
+        if self.awaits_pages:
             self._pages.feed(piece)
             self._count_input(piece)
             return

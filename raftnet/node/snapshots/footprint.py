@@ -41,8 +41,8 @@ class Footprint:
     @property
     def needed_bytes(self) -> int:
         """The free space that a snapshot needs: the leader's snapshot arrives as one file, whose
-        bodies are copied to page files, and the log grows meanwhile. A small state needs none, so
-        it can use a disk to the end."""
+        bodies may be copied to page files, and the log grows meanwhile. A small state needs none,
+        so it can use a disk to the end."""
         size = max(0, self.state_bytes - self._config.small_state_bytes)
         return 2 * size + min(size, self._config.disk_margin_bytes_max)
 

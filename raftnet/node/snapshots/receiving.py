@@ -2,13 +2,15 @@
 
 The work is done in slices, which are counted in bytes: there is no clock here. What leader and
 follower say to each other is in raft/install.py.
+
+If most of the received file is pages, it becomes a page file, so that they are not written again.
 """
 
 from collections import deque
 from collections.abc import Iterator
 from itertools import chain
 
-from raftnet.errors import CorruptFileError, MalformedError
+from raftnet.errors import CorruptFileError, DiskFullError, MalformedError
 from raftnet.machine.dismantle import dismantle
 from raftnet.machine.machine import Machine
 from raftnet.machine.snapshot.state import StateLoader
@@ -16,6 +18,7 @@ from raftnet.node.logs.actionlog import WARNING
 from raftnet.node.snapshots.rebuild import check_machine
 from raftnet.node.state import NodeState
 from raftnet.raft.types import SnapshotId, SnapshotMeta
+from raftnet.storage.pagetable import Place
 from raftnet.storage.snapshot import RECEIVED_NAME, SnapshotFile
 
 
@@ -27,9 +30,10 @@ class Receiver:
         self._state = state
         self._config = state.config.snapshot
         self._building: Iterator[int] | None = None
-        self._built: tuple[SnapshotMeta, Machine] | None = None
+        self._built: tuple[SnapshotMeta, Machine, list[Place]] | None = None
         self._verifying: Iterator[int] | None = None
         self._replaced: Iterator[None] | None = None    # a machine that is given back in slices
+        self.pinned_index = 0       # of the snapshot whose pages must stay until it is installed
 
     @property
     def is_busy(self) -> bool:
@@ -92,32 +96,49 @@ class Receiver:
             state.check_state_version(meta.membership)
             if state.stop_reason:
                 return
-            for piece in file.pieces():
+            places: list[Place] = []
+            pages = state.pages
+            for offset, head, piece in file.blocks():
                 if not raft.wants_snapshot(identity):
                     return
-                loader.feed(piece)
+                if places or (loader.awaits_pages and pages is not None
+                              and 1 - offset / meta.size >= pages.RECEIVED_SHARE_MIN):
+                    places.append(file.page_place(offset, head, piece))
+                else:
+                    loader.feed(piece)
                 yield len(piece)
+            if not raft.wants_snapshot(identity):       # the next one may be arriving in its file
+                return
+            if places and pages is not None:
+                extents = pages.take_over(RECEIVED_NAME, meta.index, places)
+                places = [extent.place for extent in extents]
+                loader.adopt(extents)
             machine = loader.finish()
             check_machine(machine, file)
-        except (CorruptFileError, MalformedError) as error:
+        except (CorruptFileError, MalformedError, DiskFullError) as error:
             state.actions.say("install", "rejected the received snapshot: %s", error, level=WARNING)
             raft.snapshot_refused(identity)
             return
         finally:
             if file is not None:
                 file.close()
-        self._built = meta, machine
-        if not raft.snapshot_received(meta):
-            self._built = None
+        if raft.snapshot_received(meta):
+            self._built, self.pinned_index = (meta, machine, places), meta.index
 
-    def take_machine(self, meta: SnapshotMeta) -> Machine:
-        """Return the machine that was built, and begin to free the current one."""
+    def forget_up_to(self, index: int) -> None:
+        """Let go of a received snapshot once the current one, at this index, is at least as new."""
+        if index >= self.pinned_index:
+            self._built, self.pinned_index = None, 0
+
+    def take_machine(self, meta: SnapshotMeta) -> tuple[Machine, list[Place]]:
+        """Return the machine that was built, and the places of its pages if the received file has
+        become their page file. Begin to free the current machine."""
         assert self._built is not None and self._built[0] == meta
-        machine, self._built = self._built[1], None
+        (_, machine, places), self._built = self._built, None
         before, background = self._state.machine, self._state.background
         replaced = dismantle(before, self._config.slice_messages)
         if not before.is_lent:
             self._replaced = replaced
         else:       # the background uses it still
             background.run(lambda: deque(replaced, maxlen=0))
-        return machine
+        return machine, places

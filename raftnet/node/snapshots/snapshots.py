@@ -140,7 +140,7 @@ class Snapshots:
                        if file is not None and file.pages}
             if self._order is not None:
                 indexes |= {self._order.index, self._replayed_index}
-            state.pages.release_except(indexes)
+            state.pages.release_except({*indexes, self.receiver.pinned_index})
 
     def _is_due(self) -> bool:
         state = self._state
@@ -359,6 +359,7 @@ class Snapshots:
             oldest.close()
         meta = self._current.meta
         state.raft.snapshot_made(meta)
+        self.receiver.forget_up_to(meta.index)
         waiting, self._askers = self._askers, []
         for client, request_id, index in waiting:
             if index <= meta.index:
@@ -456,5 +457,7 @@ class Snapshots:
     def installed(self, meta: SnapshotMeta) -> Machine:
         """The core begins at it: the machine that was built, in the place of the one before."""
         self.footprint.installed()
-        self._backlog.saved(0)
-        return self.receiver.take_machine(meta)
+        machine, places = self.receiver.take_machine(meta)
+        self._state.store.expect_pages(places)
+        self._backlog.saved(sum(place.size for place in places))
+        return machine

@@ -209,8 +209,25 @@ class TestAbsentMember(BacklogCase):
         self.leave()
         self.write_log(400)
         self.assertTrue(self.come_back())
+
+    def test_the_received_file_becomes_a_page_file(self):
+        self.leave(absent_ms=0, small_state_bytes=0)
+        self.write_log(150)
+        self.assertTrue(self.come_back())
+        disk = self.absent.disk
+        self.assertLess(len(disk.get("snapshot")), BODIES * BODY_BYTES // 5)
+        self.nodes.run_until(lambda: page_bytes(self.absent) < 1.1 * BODIES * BODY_BYTES)
+        self.absent.disk = disk.crash(lambda low, high: low)        # loses all unsynced data
+        self.absent.start()
+        self.assert_holds_backlog(self.absent.state.machine)
+
+    def test_a_few_pages_beside_many_keys_are_copied(self):
+        self.leave(absent_ms=0)
+        self.execute(kvcommands.encode_kv_put(b"large", bytes(2 * BODIES * BODY_BYTES)))
         self.write_log(1)
-        self.nodes.run_until(lambda: self.absent.state.store.snapshot.pages)
+        self.take()
+        self.assertTrue(self.come_back())
+        self.assertEqual(self.absent.state.store.snapshot.pages, [])
 
     def test_a_check_that_an_install_overtakes_is_no_failure(self):
         self.leave(absent_ms=0)
