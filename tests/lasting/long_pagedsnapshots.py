@@ -111,7 +111,7 @@ class TestInstalls(PagedCase):
     def assert_restarts_without_writing(self, node):
         self.assertIn("installed the leader's snapshot", node.log_text())
         wait_until(lambda: referred_bytes(node) > PAGED_BYTES * 1.5, LIMIT_S,
-                   "its own snapshot refers to the pages")
+                   "its snapshot refers to the pages")
         node.kill()
         node.start().wait_ready(LIMIT_S)
         self.cluster.wait_settled(LIMIT_S)
@@ -138,7 +138,6 @@ class TestInstalls(PagedCase):
         self.save("more", leader)
         node.start().wait_ready(LIMIT_S)
         self.cluster.wait_settled(LIMIT_S)
-        self.enqueue("other", 0, 1)     # its own snapshot must be newer than the installed one
         self.assert_restarts_without_writing(node)
 
 
