@@ -6,6 +6,7 @@ from unittest import mock
 
 from raftnet.cli.commands import keys as key_commands
 from raftnet.client import Client
+from raftnet.client.calls import dequeues
 from raftnet.client.calls.keys import KEYS_PAGE
 from raftnet.errors import NoAnswerError
 from tests.cli.commandlines import CommandLineCase
@@ -53,6 +54,12 @@ class TakingTest(PiecesCase):
         before = len(self.cluster.bodies)
         self.assertEqual(self.run_words("dequeue", "-q", "Y", "-n", "20000")[1], "0\n1\n2\n3\n4\n")
         self.assertEqual(len({body for body in self.cluster.bodies[before:]}), 2)   # and a CLOSE
+
+    def test_all_come_also_in_the_small_replies_of_a_node_with_full_memory(self):
+        texts, real = self.fill(50), dequeues._dequeue
+        with mock.patch.object(dequeues, "_dequeue",
+                               lambda queue, count, *rest: real(queue, min(count, 7), *rest)):
+            self.assertEqual(self.run_words("dequeue", "-q", "Y", "-n", "all")[1].split(), texts)
 
     def test_all_are_as_many_as_there_were(self):
         """Others put new ones in without end."""

@@ -114,8 +114,10 @@ def pieces(caller: CallerState, queue: bytes, take_some: Take, count: int | None
     """Yield batches until the queue gives no more or `count` is reached. Without `count`, stop
     after as many messages as the queue held, because more may keep arriving."""
     takes_all = may_have_groups = count is None
+    expected = 0
     if count is None:
-        left = max((yield size(queue)).messages, _PIECE)
+        expected = (yield size(queue)).messages
+        left = max(expected, _PIECE)
     else:
         left = check_count(count)
     while left:
@@ -124,9 +126,11 @@ def pieces(caller: CallerState, queue: bytes, take_some: Take, count: int | None
         if found:
             yield Items([found])
         size_found = sum([len(message.data) + _COUNTED_BYTES for message in found])
-        # The reply had room for more. But the next of a group is ready once the caller has acked.
-        if len(found) < asked and size_found < _FULL_BYTES and not any(
-                message.group for message in found):
+        expected -= len(found)
+        # A short reply usually ends the queue. But replies are smaller while memory is full, and
+        # the next message of a group is ready once the caller has acknowledged.
+        if not found or (len(found) < asked and size_found < _FULL_BYTES and expected <= 0
+                         and not any(message.group for message in found)):
             return
         left -= len(found)
         wait_s = 0.0
