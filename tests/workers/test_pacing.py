@@ -19,9 +19,10 @@ HOUR_S = 3_600.0
 class BehindOneRequest(test_replacing.IntakeCase):
     """Requests stay in flight until `answer`. `sent` has the number of jobs in each."""
 
-    def begin(self, capacity=12, wait_s=HOUR_S, result=None):
+    def begin(self, capacity=12, wait_s=HOUR_S, slow_s=HOUR_S, result=None):
         """Lease messages, and send the acknowledgement of the first."""
         self.enterContext(mock.patch.object(pacing, "WAIT_S", wait_s))
+        self.enterContext(mock.patch.object(pacing, "SLOW_S", slow_s))
         self.queue.enqueue_batch(list("abcdefghijklmnopqrstuvwxyz"), keep_s=60)
         self.fill(capacity)
         self.settling = Settling(self.connection, mock.Mock(), self.spawn, self.intake,
@@ -78,6 +79,13 @@ class BehindOneRequest(test_replacing.IntakeCase):
         self.end()
         self.until(lambda: self.runner.run(asyncio.sleep(0)) or self.sent[1:], "it is sent")
         self.assertEqual(self.answer()[0], [1, 1])
+
+    def test_after_a_slow_reply_nothing_waits(self):
+        self.begin(slow_s=0)
+        self.answer()
+        self.answered.clear()
+        self.end(3)
+        self.assertEqual(self.answer()[0], [1, 1, 1, 1])
 
     def test_a_slow_job_does_not_wait_and_takes_the_quick_ones_along(self):
         self.begin()
