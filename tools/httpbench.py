@@ -100,16 +100,15 @@ def measure(servers: list[Server], clients: int, rounds: int, seconds: float) ->
     """The medians, a row for each operation and server."""
     found: dict[tuple[str, str], list[Measured]] = {
         (operation, server.name): [] for operation in _OPERATIONS for server in servers}
-    with contextlib.ExitStack() as stack:
-        loads = [(server, stack.enter_context(Load(server.address, server.pids, clients)))
-                 for server in servers]
-        for number in range(rounds + 1):
-            for server, load in loads if number % 2 else reversed(loads):
+    for number in range(rounds + 1):
+        for server in servers if number % 2 else reversed(servers):
+            # New connections for each turn, because RabbitMQ closes idle ones.
+            with Load(server.address, server.pids, clients) as load:
                 put = load.run(server.put, seconds)
                 take = load.run(server.take, count=put.answers)
-                if number:                  # the first time, much is new to it
-                    found["put", server.name].append(put)
-                    found["take", server.name].append(take)
+            if number:                  # the first time, much is new to it
+                found["put", server.name].append(put)
+                found["take", server.name].append(take)
     return [{"clients": clients, "operation": operation, "server": name,
              "requests_per_s": round(statistics.median(
                  [each.answers / each.took for each in all_])),
