@@ -12,6 +12,7 @@ import contextlib
 import os
 import resource
 import sys
+import threading
 import time
 import traceback
 
@@ -37,10 +38,13 @@ from tests.lasting.memoryloads import LOADS
 from tests.lasting.talk import Talk, request
 from tests.support import launch
 from tests.support.steadyleader import STEADY_LEADER
+from tools.measure.benchusage import child_peak_bytes, descendants, memory_bytes
 from tools.processes import LocalCluster, wait_until
 
 LIMIT = 128 << 20
 PEAK_MAX = 1.25
+TOGETHER_MAX = 2.25         # of a node and its snapshot process
+_SAMPLE_S = 0.05
 _FULL_PERCENT = 85          # a load that fills the memory reaches at least this
 _WAIT_S = 300.0             # only a guard against hanging
 _NOTHING_FOUND = 3          # an exit status
@@ -255,6 +259,25 @@ def outage(stack, has_ulimit, level_s):
     return f"{letters:,} dead letters, {held_back:,} held back, all completed", peak_of(cluster)
 
 
+@contextlib.contextmanager
+def sampling():
+    """Yield a list with the memory of each node that has a child, including that child's."""
+    samples, ended = [], threading.Event()
+
+    def sample():
+        while not ended.wait(_SAMPLE_S):
+            samples.extend((memory_bytes(pid) + child) / LIMIT for pid in descendants(os.getpid())
+                           if (child := child_peak_bytes(pid)))
+
+    thread = threading.Thread(target=sample)
+    thread.start()
+    try:
+        yield samples
+    finally:
+        ended.set()
+        thread.join()
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--no-ulimit", action="store_true", help="use --memory instead")
@@ -266,12 +289,14 @@ def main():
     for name in arguments.loads or [*LOADS, "outage"]:
         began_s, has_ulimit = time.monotonic(), not arguments.no_ulimit
         try:
-            with contextlib.ExitStack() as stack:
+            with sampling() as samples, contextlib.ExitStack() as stack:
                 ending, peak = (outage(stack, has_ulimit, arguments.level) if name == "outage"
                                 else run_load(stack, name, has_ulimit, arguments.level))
-            print(f"{name}: {ending}; peak {peak:.2f} of the limit; "
+            together = max([peak, *samples])
+            print(f"{name}: {ending}; peak {peak:.2f} of the limit, {together:.2f} with a child; "
                   f"{time.monotonic() - began_s:.0f} s", flush=True)
             assert peak <= PEAK_MAX, f"the peak is above {PEAK_MAX}"
+            assert together <= TOGETHER_MAX, f"the peak with a child is above {TOGETHER_MAX}"
         except (AssertionError, RaftnetError, OSError):
             failures += 1
             print(f"{name} FAILED: {traceback.format_exc()}", flush=True)
