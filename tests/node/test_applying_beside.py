@@ -199,7 +199,8 @@ class TestBeside(ReplicaCase):
         self.much(node)
         machine, snapshots = node.state.machine, node.replica.snapshots
         meta = mock.Mock()
-        snapshots.receiver._built = meta, Machine(self.nodes.config.machine, self.nodes.config.wire)
+        config = self.nodes.config
+        snapshots.receiver._built = meta, Machine(config.machine, config.wire), []
         node.replica.gateway.close("")
         node.replica.applier.reset(snapshots.installed(meta))
         self.assertFalse(snapshots.is_busy)

@@ -1,8 +1,8 @@
 """Pacing: lets the quick jobs of a prefetching pool share their acknowledgement request.
 
 The fixed cost of a request and its log entry limits such a pool. Finished jobs therefore wait while
-the previous request is in flight, or the workers still have prefetched messages to start. So that no
-worker is left idle, they stop waiting when they are half of the pool's jobs or no job is left to
+the previous request is in flight, or the workers still have prefetched messages to start. So that
+no worker is left idle, they stop waiting when they are half of the pool's jobs or no job is left to
 run, and after WAIT_S at the latest. They do not wait at all if the network or the disks are slow,
 because the round trip then limits the pool. Batches of different kinds, such as those of two
 shards, never wait for each other.
