@@ -12,6 +12,7 @@ workers can move messages on and locks are renewed.
 from collections.abc import Callable
 from contextlib import suppress
 from itertools import repeat
+from operator import itemgetter
 from struct import Struct, error, iter_unpack
 
 from raftnet.errors import MalformedError
@@ -28,7 +29,6 @@ from raftnet.machine.contents.itemmemory import (
     SPECIAL_BYTES,
     WAIT_BYTES,
 )
-from raftnet.machine.contents.message import U64_MAX
 from raftnet.machine.contents.queue import Queue
 from raftnet.machine.executor import Executor
 from raftnet.machine.paging.page import SHARED_BYTES_MIN
@@ -55,7 +55,7 @@ _LENGTH_BYTES = 4
 _u32 = Struct(">I").unpack_from
 _options = Struct(">BQQI").unpack_from      # priority, delay, time to live, count
 _ENQUEUE, _SEND, _PUT = map(int, (Operation.ENQUEUE, Operation.SEND, Operation.KV_PUT))
-_PUT_BYTES = len(kvcommands.encode_kv_put(b"k", b"")) - _LENGTH_BYTES - 1   # beside key and value
+_CONDITION_AT = 10      # in a put, not counting its key
 _ENQUEUES = select(lambda row: row.memory is Memory.ADDS)
 _EMPTY = Queue()
 _Head = tuple[bytes, int, int, int, bool, int]
@@ -70,7 +70,7 @@ class Growth:
         self._offset, self._counted = REQUEST_HEAD_BYTES, 0     # of the next command; in this turn
         self._made: set[object] = set()     # the queues and containers that are counted already
         self._acks: list[bytes] = []        # decoded only if somebody asks what is removed
-        self._puts: list[tuple[bytes, bytes, int]] = []     # likewise: their keys are looked up
+        self._puts: list[bytes] = []        # likewise
         self._takes: dict[bytes, int] = {}      # the estimate of each dequeue or lease, by command
         # Messages, their size and their extra memory, by topic, priority and being special.
         self._published: dict[tuple[bytes, int, bool], tuple[int, int, int]] = {}
@@ -93,8 +93,9 @@ class Growth:
                 for _, delivery in queuecommands.decode_ack(self._acks.pop()):
                     self._end_lease(delivery)
         while self._puts:
-            key, value, _ = self._puts.pop()
-            self._replace(key, value, kvcommands.NO_CONDITION, _PUT_BYTES + len(key) + len(value))
+            with suppress(MalformedError):
+                key, _, _, value = kvcommands.decode_kv_put(command := self._puts.pop())
+                self._replace(key, value, kvcommands.NO_CONDITION, len(command))
         return self.brought <= self.taken + (_SPARE_BYTES if self.taken else 0)
 
     @property
@@ -112,7 +113,8 @@ class Growth:
             self.others += (SESSION_BYTES if first == 1
                             else EVENT_BYTES * (acknowledged + 1 < first))
             try:
-                if count > 1 and (self._add_alike(body) or self._add_puts(body, count)):
+                if count > 1 and (self._add_alike(body) or self._add_puts(body, count)
+                                  or self._add_takes(body, count)):
                     return True
             except (MalformedError, LookupError, error):
                 pass        # the other commands may still be valid
@@ -164,17 +166,32 @@ class Growth:
         return times > 1
 
     def _add_puts(self, body: bytes, count: int) -> bool:
-        """Count a request at once if it has only puts without a condition."""
+        """Count a request at once if it has only puts."""
         if body[REQUEST_HEAD_BYTES + _LENGTH_BYTES] != _PUT or count > _SLICE_COMMANDS:
             return False
-        puts = kvcommands.decode_plain_puts(body, REQUEST_HEAD_BYTES, len(body), U64_MAX)
-        if puts is None or len(puts) != count:
+        puts = commands.split_commands(body, REQUEST_HEAD_BYTES)
+        if len(puts) != count or set(map(itemgetter(0), puts)) != {_PUT}:
             return False
+        compared = {put[2:2 + put[1]] for put in puts if put[_CONDITION_AT + put[1]]}
+        self.others += sum([len(item.value)     # a conflict returns it
+                            for item in map(self._executor.kv.by_key.get, compared) if item])
         size = len(body) - REQUEST_HEAD_BYTES - _LENGTH_BYTES * count
         self.brought += size
         self.bytes += 2 * size + KEY_BYTES * count
-        self.largest = _PUT_BYTES + max([len(key) + len(value) for key, value, _ in puts])
+        self.largest = max(map(len, puts))
         self._puts = puts[::-1]
+        return True
+
+    def _add_takes(self, body: bytes, count: int) -> bool:
+        """Count a request at once if it repeats one dequeue or lease."""
+        start = REQUEST_HEAD_BYTES + _LENGTH_BYTES
+        first = body[REQUEST_HEAD_BYTES:start + _u32(body, REQUEST_HEAD_BYTES)[0]]
+        if (_BY_OPERATION[body[start]] is not Growth._take
+                or len(first) * count != len(body) - REQUEST_HEAD_BYTES
+                or not body.endswith(first * count)):
+            return False
+        self._take(command := first[_LENGTH_BYTES:])
+        self.others += (count - 1) * self._takes[command]
         return True
 
     def _bring(self, command: bytes, size: int, memory: int) -> None:

@@ -190,7 +190,7 @@ class EstimateTest(unittest.TestCase):
                 self.assertEqual(self.estimate(*pieces)[0],
                                  self.estimate(unlike, *pieces)[0] - len(unlike[4:]))
 
-    def test_plain_puts_are_estimated_at_once_like_one_by_one(self):
+    def test_puts_are_estimated_at_once_like_one_by_one(self):
         def figures(body):
             growth = Growth(self.machine.executor)
             growth.add_request(body)
@@ -198,16 +198,20 @@ class EstimateTest(unittest.TestCase):
                     growth.brought, growth.taken, growth.largest)
 
         choose = random.Random(1).choice
-        for _ in range(50):
+        equals = kvcommands.Condition(kvcommands.ConditionKind.EQUALS, b"old")
+        for _ in range(100):
+            condition = choose((kvcommands.NO_CONDITION, equals))
             pieces = [kvcommands.encode_kv_put(b"k" * choose(range(1, 40)),
-                                               bytes(choose((0, 9, 300))), choose((0, HOUR_MS)))
+                                               bytes(choose((0, 9, 300))), choose((0, HOUR_MS)),
+                                               condition)
                       for _ in range(choose((2, 8)))]
             body = self.estimate(*pieces)[1]
             with mock.patch.object(Growth, "add") as add:
                 at_once = figures(body)
             with mock.patch.object(Growth, "_add_puts", return_value=False):
                 self.assertEqual((at_once, add.call_count), (figures(body), 0))
-            self.apply(*pieces)
+            if condition is not equals:
+                self.apply(*pieces)
 
     def test_each_of_several_equal_leases_counts(self):
         self.apply(commands.encode_enqueue(b"a", [b"x"] * 9))
@@ -215,6 +219,8 @@ class EstimateTest(unittest.TestCase):
                            for count in (1, 2, 3))
         self.assertEqual(three - two, two - one)
         self.assertGreater(two - one, 1_000)
+        with mock.patch.object(Growth, "_add_takes", return_value=False):
+            self.assertEqual(self.estimate(*[queuecommands.encode_lease(b"a", 9, 2)] * 3)[0], three)
 
     def test_the_subscribers_are_visited_once_for_all_commands(self):
         pieces = [jobs.encode_send(jobs.Send(b"topic", [b"m"], group=b"%d" % number))
