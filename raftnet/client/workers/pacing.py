@@ -15,8 +15,8 @@ from collections.abc import Callable
 
 WAIT_S = 0.02           # the longest wait
 QUICK_S = 0.003         # the longest job that waits
-SLOW_S = 0.004          # if all recent requests took longer, no job waits
-_RECENT = 16
+SLOW_S = 0.01           # if all recent requests took longer, no job waits
+_RECENT = 64
 
 
 class Pacing:
