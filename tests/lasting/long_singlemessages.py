@@ -16,6 +16,7 @@ import unittest
 
 from raftnet.client import Client
 from raftnet.config import MachineConfig, PagingConfig, WireConfig
+from raftnet.machine.compaction import Compactor
 from raftnet.machine.contents.history import pack
 from raftnet.machine.contents.message import Message
 from raftnet.machine.machine import Machine
@@ -149,7 +150,9 @@ class StateMachineTest(unittest.TestCase):
         """Fill the queue, and page its bodies to real page files."""
         disk = Disk(self.enterContext(tempfile.TemporaryDirectory()))
         self.addCleanup(disk.close_all)
-        self.machine.executor.pager = Pager(PagingConfig(), PageFiles(disk, is_temporary=True))
+        executor = self.machine.executor
+        executor.pager = Pager(PagingConfig(), PageFiles(disk, is_temporary=True))
+        self.machine.compactor = Compactor(executor.queues.by_name, executor.pager)
         self.fill(command)
         self.assertTrue(self.machine.executor.pager.is_paging)
 
