@@ -15,6 +15,7 @@ from raftnet.client.values.statuses import LIMIT_MEANING
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import MalformedError
 from raftnet.input.addresses import AROUND, INVISIBLE, QUOTES, read_address, read_addresses
+from raftnet.input.messageuuids import id_in_uuid
 from raftnet.input.paths import read_path
 from raftnet.input.quantities import read_size, read_time, read_whole
 from raftnet.input.quoting import shown
@@ -138,8 +139,10 @@ def receipt(text: str) -> str:
 
 
 def message_id(text: str) -> int:
-    """Parse a message id, or take it from a receipt. Thousands separators are refused, because
-    1,234,567 may be three ids."""
+    """Parse a message id, or take it from a receipt or an SQS MessageId. Thousands separators are
+    refused, because 1,234,567 may be three ids."""
+    if in_uuid := id_in_uuid(text.strip(AROUND)):
+        return in_uuid
     found = re.fullmatch(r"([0-9]{1,20})(:[0-9]{1,20})?", text.strip(AROUND))
     if found is None or not 1 <= int(found[1]) <= SEQUENCE_MAX:
         advice = ("; to read ids from stdin, use xargs" if text == "-" else

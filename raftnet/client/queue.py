@@ -7,7 +7,8 @@ from typing import Unpack, overload
 
 from raftnet.client.blocking.job import Job
 from raftnet.client.blocking.stream import Stream
-from raftnet.client.calls import dequeues, enqueues, jobs, leases, queues, schedules, topics
+from raftnet.client.calls import (dequeues, enqueues, jobs, leases, queues, receives, schedules,
+                                  topics)
 from raftnet.client.calls import messages as by_id
 from raftnet.client.calls.queues import Moved
 from raftnet.client.consumer import Consumer
@@ -159,14 +160,16 @@ class Queue:
             self._caller, self._name, count, wait_s))
 
     def lease(self, lease_s: Time, count: int = 1, wait_s: Time = 0.0,
-              consumer: str | None = None) -> list[LeasedMessage]:
+              consumer: str | None = None, *, batch_groups: bool = False) -> list[LeasedMessage]:
         """Take up to `count` messages for `lease_s` seconds, as many at once as `dequeue_many`; []
         where none came within `wait_s`.
 
         What is not acknowledged (Client.ack) until then is delivered again, at its old place.
         `consumer`: a name that others are shown (default: host:pid).
+        `batch_groups`: also take the next messages of a group, in order. The group is held until
+        all these leases have ended. Stop at the first message that fails, and give the rest back.
         """
-        return self._perform(leases.lease(
+        return self._perform((receives.lease_batches if batch_groups else leases.lease)(
             self._caller, self._name, lease_s, count, wait_s, consumer))
 
     def lease_pieces(self, lease_s: Time, count: int | None = None, wait_s: Time = 0.0,

@@ -13,8 +13,10 @@ says how each operation is counted.
 
 from struct import Struct, error
 
+from raftnet.machine.contents.message import Message
 from raftnet.machine.contents.queue import Queue
 from raftnet.machine.executor import Executor
+from raftnet.machine.operations.receives import BURIAL_WORK
 from raftnet.wire.operations import LISTS, ROWS, Cost, Operation, Per, select
 from raftnet.wire.requests import REQUEST, REQUEST_HEAD_BYTES
 
@@ -49,7 +51,7 @@ _ONE_ACK_BYTES = REQUEST_HEAD_BYTES + _LENGTH_BYTES + 5 + _RECEIPT_BYTES
 _ONE_ACK_WORK = _COMMAND + Operation.ACK.row.cost.weight
 SIMPLE = select(lambda row: row.cost.per is Per.BYTE)
 _BY_LENGTH = SIMPLE | select(lambda row: row.cost.per is Per.RECEIPT)
-_BY_COUNT = select(lambda row: row.cost.per in (Per.READY, Per.HELD))
+_BY_COUNT = select(lambda row: row.cost.per in (Per.READY, Per.RECEIVED, Per.HELD))
 _READY = Per.READY          # looking a member up in an enum class is slow
 _u32 = Struct(">I").unpack_from
 
@@ -186,6 +188,15 @@ class _Counter:
         if is_ordinary and data[start] == _DEQUEUE:
             self.work -= _COMMAND - _TAKING
 
+    def add_received(self, cost: Cost, data: bytes, start: int, end: int) -> None:
+        self.add_counted(cost._replace(per=_READY), data, start, end)
+        queue = self._executor.queues.by_name.get(data[start + 2:start + 2 + data[start + 1]])
+        # The first message speaks for all, because those that were delivered come first.
+        first = queue and queue.first()
+        if queue and first and isinstance(first[1], Message) and first[1].events:
+            self.work += _EXAMINED * min(BURIAL_WORK * queue.held(),
+                                         self._executor.config.page_work_max)
+
     def add_moved(self, cost: Cost, data: bytes, start: int, end: int) -> None:
         most = self._ready(data, start)
         self.work += _MOVED * min(_PASSED_PER_MOVED * _u32(data, end - 4)[0], most)
@@ -305,7 +316,8 @@ class _Counter:
 _BY_UNIT = {
     Per.BYTE: None, Per.COMMAND: None, Per.ENQUEUED: _Counter.add_enqueued,
     Per.RECEIPT: _Counter.add_receipts, Per.READY: _Counter.add_counted,
-    Per.HELD: _Counter.add_counted, Per.MOVED: _Counter.add_moved,
+    Per.RECEIVED: _Counter.add_received, Per.HELD: _Counter.add_counted,
+    Per.MOVED: _Counter.add_moved,
     Per.SCANNED: _Counter.add_scanned, Per.LISTED: _Counter.add_listed,
     Per.FILTERED: _Counter.add_filtered, Per.SUBSCRIBED: _Counter.add_subscribed,
     Per.FREED: _Counter.add_freed, Per.TICKED: _Counter.add_ticked, Per.ID: _Counter.add_ids,

@@ -45,6 +45,7 @@ def _all(machine: Machine, step: int) -> Iterator[int]:
     queues.clear()
     yield from _entries(executor.queues.gone, step)
     yield from _given_back(executor.leases.by_delivery, step)
+    yield from _given_back(executor.leases.held_groups, step)
     yield from _given_back(executor.leases._deadlines, step)
     yield from _entries(executor.schedules.by_key, step)
     for pairs in (executor.topics.by_topic, executor.topics.by_queue, executor.schedules.keys,

@@ -48,6 +48,7 @@ from raftnet.machine.operations.messagelisting import MessageListing
 from raftnet.machine.operations.messageoperations import MessageOperations
 from raftnet.machine.operations.purgeredrive import PurgeRedrive
 from raftnet.machine.operations.queueoperations import QueueOperations
+from raftnet.machine.operations.receives import Receives
 from raftnet.machine.operations.schedules import Schedules
 from raftnet.machine.operations.throttle import Throttle
 from raftnet.machine.operations.tokens import TokenOperations, Tokens
@@ -55,10 +56,11 @@ from raftnet.machine.operations.topics import Topics
 from raftnet.machine.paging.page import Body, read_first
 from raftnet.machine.paging.pager import Pager
 from raftnet.machine.sharding.table import ShardReads, Shards
-from raftnet.wire import commands, queuecommands
+from raftnet.wire import commands, queuecommands, receives
 from raftnet.wire.operations import LISTS, Operation
 
 _DEQUEUE, _LEASE_WITH = int(Operation.DEQUEUE), int(Operation.LEASE_WITH)
+_RECEIVE = int(Operation.RECEIVE)
 _COUNT_TEXT = b"count: 1 to dequeue_count_max"
 
 
@@ -112,8 +114,9 @@ class Executor:
         self.topics = Topics(self)
         self.schedules = Schedules(self)
         self.enqueues = Enqueues(self, self.deliveries)
-        self._queue_operations = QueueOperations(self, self.deliveries)
-        self._handlers = handlers_of(self, self.enqueues, self._queue_operations,
+        self.queue_operations = QueueOperations(self, self.deliveries)
+        self.receives = Receives(self)
+        self._handlers = handlers_of(self, self.enqueues, self.queue_operations, self.receives,
                                      PurgeRedrive(self, self.deliveries), KvOperations(self),
                                      TokenOperations(self), self.topics, self.schedules,
                                      MessageOperations(self), MessageListing(self),
@@ -127,7 +130,7 @@ class Executor:
         """Of no use any more: let go of the modules of operations, which hold on to this object, so
         that it is freed without the collector."""
         self._handlers = {}
-        self.deliveries = self.enqueues = self._queue_operations = None
+        self.deliveries = self.enqueues = self.queue_operations = self.receives = None
         self.groups_and_jobs = self.limits = self.topics = self.schedules = self.throttle = None
         self.queues.due = ()
 
@@ -217,14 +220,17 @@ class Executor:
 
     def begin_wait(self, command: bytes, session: bytes, sequence: int,
                    now_ms: int) -> Result | None:
-        """A DEQUEUE, LEASE or LEASE_WITH alone in its request: as `perform`, but None where it
+        """A DEQUEUE or a lease of any form, alone in its request: as `perform`, but None where it
         waits from now on."""
         if command == self._single[0]:
             return self._dequeue_one(self._single[1])
-        lease_ms, consumer, tells_sent = 0, b"", command[0] == _LEASE_WITH
+        lease_ms, consumer, tells_sent, options = 0, b"", command[0] == _LEASE_WITH, 0
         try:
             if command[0] == _DEQUEUE:
                 name, count, wait_ms = commands.decode_dequeue(command)
+            elif command[0] == _RECEIVE:
+                name, count, wait_ms, lease_ms, consumer, options = receives.decode_receive(command)
+                tells_sent = True
             else:
                 name, count, wait_ms, lease_ms, consumer = queuecommands.decode_lease(command)
         except MalformedError:
@@ -232,7 +238,7 @@ class Executor:
         if not wait_ms:
             return self.perform(command)
         if command[0] != _DEQUEUE:
-            over = self._queue_operations.checked_lease(count, wait_ms, lease_ms)
+            over = self.queue_operations.checked_lease(count, wait_ms, lease_ms)
             if over is not None:
                 return self.text(LIMIT, over)
         elif not 1 <= count <= self.config.dequeue_count_max:
@@ -244,13 +250,13 @@ class Executor:
         if is_ready and (queue.ordinary and not self.throttle.is_on
                          or self.limits.permitted(name, queue, bool(lease_ms))):
             result, _ = self.fetch(name, queue, count, self.result_bytes_max if lease_ms
-                                   else self.room, lease_ms, consumer, tells_sent)
+                                   else self.room, lease_ms, consumer, tells_sent, options)
             self.settle_touched()
             return self.explained(result) if self.withheld_each else result
         if len(self.waits.pending) >= self.config.waiters_max:
             return self.text(LIMIT, b"waiters_max")
         wait = self.waits.begin(session, sequence, later(now_ms, wait_ms), name, count, lease_ms,
-                                consumer, tells_sent)
+                                consumer, tells_sent, options)
         self.queues.make(name).add_waiter(wait)
         if is_ready:
             self.limits.note(name, queue)
@@ -294,20 +300,21 @@ class Executor:
         """After a command or an atomic list: serve the waiters of the queues that were touched, in
         the order in which they were, and let the empty ones vanish."""
         assert self.journal is None
-        touched, self._touched = self._touched, {}
-        if (watched := self.queue_watch) is not None:
-            watched.update(touched)
-        for name in touched:
-            queue = self.queues.by_name.get(name)
-            if queue is None:
-                continue
-            if SPARE < len(queue.sent) > len(queue.ids):
-                forget(queue.sent, queue.ids)
-            if queue.messages and queue.plain():
-                continue
-            if queue.waiters is not None and queue.ready():
-                self._serve(name, queue)
-            self.queues.settle(name)
+        while self._touched:        # a RECEIVE that is served may make dead letters
+            touched, self._touched = self._touched, {}
+            if (watched := self.queue_watch) is not None:
+                watched.update(touched)
+            for name in touched:
+                queue = self.queues.by_name.get(name)
+                if queue is None:
+                    continue
+                if SPARE < len(queue.sent) > len(queue.ids):
+                    forget(queue.sent, queue.ids)
+                if queue.messages and queue.plain():
+                    continue
+                if queue.waiters is not None and queue.ready():
+                    self._serve(name, queue)
+                self.queues.settle(name)
         if self.dropped:
             dropped, self.dropped = self.dropped, []
             self.give_back(dropped)
@@ -472,13 +479,14 @@ class Executor:
         return ids, commands.encode_message_columns(ids, lengths, pieces)
 
     def fetch(self, name: bytes, queue: Queue, count: int, room: int, lease_ms: int,
-              consumer: bytes, tells_sent: bool) -> tuple[Result, int]:
+              consumer: bytes, tells_sent: bool, options: int = 0) -> tuple[Result, int]:
         """Take messages for ever or, with `lease_ms`, so long; the result, and the room left. At
         least one is ready."""
         queue.used_ms = self.now_ms
         if (queue.has_tags or queue.settings is not None and queue.settings.has_limit
-                or self.throttle.is_on):
-            return self.limits.take(name, queue, count, room, lease_ms, consumer, tells_sent)[:2]
+                or self.throttle.is_on or options):
+            return self.limits.take(name, queue, count, room, lease_ms, consumer, tells_sent,
+                                    options)[:2]
         if lease_ms:
             return self.deliveries.lease(name, queue, count, room, lease_ms, consumer, tells_sent)
         if queue.special is None and queue.levels is None:      # all are plain, of priority 0
@@ -541,6 +549,9 @@ class Executor:
         else:
             while queue.waiters is not None and queue.ready():
                 wait = queue.first_waiter()
+                if wait.options:        # it may skip many messages, so its work must be counted
+                    self.limits.serve(name, queue)
+                    break
                 result, _ = self.fetch(name, queue, wait.count, self.take_waiter(queue, wait),
                                        wait.lease_ms, wait.consumer, wait.tells_sent)
                 self.ended.append((wait, *self.explained(result)))

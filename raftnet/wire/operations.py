@@ -30,6 +30,7 @@ class Per(Enum):
     ENQUEUED = auto()   # each message in the command
     RECEIPT = auto()    # each receipt in the command
     READY = auto()      # each ready message of the queue, up to the count after the queue's name
+    RECEIVED = auto()   # like READY, and each message that a RECEIVE may skip or make a dead letter
     HELD = auto()       # like READY, including delayed and leased messages
     MOVED = auto()      # each dead letter that may be moved, up to the limit that ends the command
     SCANNED = auto()    # like MOVED, and each message that REDRIVE_WITH may skip
@@ -62,6 +63,7 @@ class Memory(Enum):
     READS = auto()      # its reply, which a session stores, may be as large as any
     GETS = auto()       # returns the value of its key
     RETURNS = auto()    # adds an event to the history of each message of its receipts
+    RESUMES = auto()    # like RETURNS, and may store a lease for each receipt
     REDRIVES = auto()   # moves messages, up to the limit after the name of the other queue
     PROMOTES = auto()   # moves the message of each id
     ACKS = auto()       # frees the messages of its receipts
@@ -243,6 +245,9 @@ class Operation(IntEnum):
                 served_by=ServedBy.ANY)
     TAKE_OVER = Row(58, 5, "shards remove", Cost(Per.STATE), Memory.RECORDS, Rule(Role.ADMIN),
                     may_miss=True, served_by=ServedBy.ANY)
+    RECEIVE = Row(59, 5, "lease", Cost(Per.RECEIVED, 400, 400), Memory.TAKES, _NAMED,
+                  waits=True, takes=True, leases=True, may_miss=True)
+    SETTLE = Row(60, 5, "settle", Cost(Per.RECEIPT, 500), Memory.RESUMES, _NAMED)
 
 
 ROWS = tuple(operation.row for operation in Operation)

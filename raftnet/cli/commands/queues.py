@@ -18,6 +18,7 @@ from raftnet.client.values.settings import NAMES, WORDS, setting_value
 from raftnet.client.values.units import seconds_text
 from raftnet.config import MachineConfig
 from raftnet.errors import MalformedError, RaftnetError
+from raftnet.input.messageuuids import id_in_uuid
 from raftnet.report.jsonforms import (default_dead_letter, description_object, inspected_object,
                                       lease_object, listed_object, settings_object)
 from raftnet.report.textrows import Row, description_rows, setting_rows, settings_for_scripts
@@ -303,7 +304,8 @@ def _say_what_remains(client: Client, name: str, output: Output) -> None:
              "from another queue"),
     one_of(argument("-n", dest="count", metavar="COUNT", type=kinds.positive,
                     help="move only the first COUNT messages (default: all)"),
-           argument("--id", dest="ids", metavar="ID", nargs="+", type=kinds.positive,
+           argument("--id", dest="ids", metavar="ID", nargs="+",
+                    type=lambda text: id_in_uuid(text.strip()) or kinds.positive(text),
                     help="move only the messages with these ids, as shown by inspect; cannot be "
                     "combined with -n")),
     resume_option(), dead_letter_hint=(NOTHING_THERE,),

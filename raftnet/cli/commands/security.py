@@ -119,7 +119,8 @@ def token_url(client: Client, arguments: argparse.Namespace, output: Output) -> 
         return _print_url(url, arguments, output)
     key_id, secret_key = split_token(read_url(url)[1].token)
     variables = {"AWS_ENDPOINT_URL": arguments.aws, "AWS_ACCESS_KEY_ID": key_id,
-                 "AWS_SECRET_ACCESS_KEY": secret_key, "AWS_DEFAULT_REGION": AWS_REGION}
+                 "AWS_SECRET_ACCESS_KEY": secret_key, "AWS_DEFAULT_REGION": AWS_REGION,
+                 "AWS_REGION": AWS_REGION}
     if output.as_json:
         output.document(variables)
     else:

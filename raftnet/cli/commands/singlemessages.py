@@ -23,7 +23,8 @@ COMMANDS = Commands()
 REQUEST_IDS_MAX = MachineConfig().ids_per_command_max
 _LOOKUPS_MAX = 20       # unknown ids to look up in the dead-letter queue, with one read each
 _IDS = argument("ids", metavar="ID", nargs="+", type=kinds.message_id,
-                help="a message id, as printed by enqueue and inspect, or a receipt")
+                help="a message id, as printed by enqueue and inspect, a receipt, or an SQS "
+                "MessageId")
 _MEANINGS = {
     "leased": "in flight; try again after a nack or the end of the lease (`leases` shows the "
               "consumer)",

@@ -271,8 +271,11 @@ class IdempotentQueue(AsyncQueue):
             self._name, check_count(count), _one_wait(wait_s)))
 
     async def lease(self, lease_s: Time, count: int = 1, wait_s: Time = 0.0,
-                    consumer: str | None = None) -> list[AsyncLeasedMessage]:
+                    consumer: str | None = None, *,
+                    batch_groups: bool = False) -> list[AsyncLeasedMessage]:
         """Lease messages, like Queue.lease. A repeat omits those whose lease has ended since."""
+        if batch_groups:
+            raise MalformedError("batch_groups cannot be used with an idempotency key: omit it")
         return await self._perform(leases.lease_once(
             self._caller, self._name, to_seconds(lease_s, "lease_s"), check_count(count),
             _one_wait(wait_s), consumer))

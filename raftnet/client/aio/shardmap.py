@@ -37,10 +37,11 @@ async def local_view(client: AsyncClient, address: str) -> View:
 
 
 async def queues_page(client: AsyncClient, after: bytes, limit: int,
-                      prefix: bytes) -> tuple[queues.Names, bytes]:
+                      prefix: bytes, beside: bytes = b"") -> tuple[queues.Names, bytes]:
     """Like Client.queues_page, for a caller that wants only names with this prefix. If the prefix
-    includes a whole root, only that root's shard is asked."""
-    about = b"" if subject_of_prefix(prefix) == EVERY_SLOT else prefix
+    includes a whole root, only that root's shard is asked. With `beside`, only that queue's
+    shard is asked."""
+    about = beside or (b"" if subject_of_prefix(prefix) == EVERY_SLOT else prefix)
     return await follow(queues.page(client._caller, after, limit, None),
                         lambda question: client._perform(question._replace(about=about)))
 

@@ -8,7 +8,14 @@ from collections.abc import Callable
 
 from raftnet.client.calls.queues import describe, size
 from raftnet.client.calls.state import CallerState
-from raftnet.client.calls.steps import Command, Items, ItemSteps, Steps, in_newest_form
+from raftnet.client.calls.steps import (
+    Command,
+    Items,
+    ItemSteps,
+    Steps,
+    in_newest_form,
+    pause,
+)
 from raftnet.client.core.clocks import clock
 from raftnet.client.values.checks import COUNT_MAX, check_count
 from raftnet.client.values.messages import Message, read_messages
@@ -76,9 +83,11 @@ def _dequeue(queue: bytes, count: int, wait_s: Time, wanted: int) -> Steps[list[
 
 
 def take(encode: Callable[[int], bytes], marked: bytes, read_taken: Callable[[int, bytes], list],
-         count: int, wait_s: Time, caller: CallerState | None = None) -> Steps[list]:
+         count: int, wait_s: Time, caller: CallerState | None = None,
+         pause_s: float = 0.0) -> Steps[list]:
     """Take up to `count` messages with the command `encode(wait_ms)`, in its newest form if
-    `caller` is given. One request covers the whole wait, to keep its position among the waiters."""
+    `caller` is given. One request covers the whole wait, to keep its position among the waiters.
+    If the node ends it early, the next request follows after `pause_s`."""
     def read_some(status: int, payload: bytes) -> _Found:
         found = read_taken(status, payload)
         if len(found) > count:
@@ -107,6 +116,9 @@ def take(encode: Callable[[int], bytes], marked: bytes, read_taken: Callable[[in
         left = end - clock()
         if left <= 0:
             return []
+        if pause_s:
+            yield pause(min(pause_s, left))
+            left -= pause_s
 
 
 def pieces(caller: CallerState, queue: bytes, take_some: Take, count: int | None,

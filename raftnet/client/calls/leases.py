@@ -64,7 +64,7 @@ def lease_once(caller: CallerState, queue: bytes, lease_s: float, count: int, wa
                ) -> Steps[list[LeasedMessage]]:
     """Lease with a single wait of at most WAIT_PIECE_S, for a loop that retries by itself. Returns
     [] if the wait ends without a message, for any reason. `wrap` makes the step for a command."""
-    name, lease_ms = _consumer(consumer), milliseconds(lease_s, "lease_s")
+    name, lease_ms = consumer_name(consumer), milliseconds(lease_s, "lease_s")
     command = queuecommands.encode_lease(queue, lease_ms, count, round(wait_s * 1000), name)
     read = reader(caller, queue, lease_s)
     return in_newest_form(caller, command, lambda form: wrap(Command(form, read, wait_s, command)))
@@ -80,7 +80,7 @@ def _taking(caller: CallerState, queue: bytes, lease_s: Time,
             consumer: str | None) -> dequeues.Take:
     lease_s = to_seconds(lease_s, "lease_s")
     lease_ms = milliseconds(lease_s, "lease_s")
-    name = _consumer(consumer)
+    name = consumer_name(consumer)
     given = b"" if consumer is None else name
 
     def take(count: int, wait_s: Time, wanted: int) -> _Leasing:
@@ -101,7 +101,8 @@ def reader(caller: CallerState, queue: bytes,
                              queue=queue.decode("utf-8", "surrogateescape"))
 
 
-def _consumer(name: str | None) -> bytes:
+def consumer_name(name: str | None) -> bytes:
+    """Return the label of a lease. The default names this process."""
     return default_consumer().encode() if name is None else short_text(name, "consumer")
 
 

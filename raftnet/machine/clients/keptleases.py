@@ -43,7 +43,7 @@ _COUNT_FROM = REQUEST_HEAD_BYTES - 4            # of a REQUEST's commands,
 _ONE = b"\0\0\0\1"
 _OPERATION_AT = REQUEST_HEAD_BYTES + 4          # and of the first of them, behind its length
 _OK, _CANCELLED = int(Status.OK), int(Status.CANCELLED)
-_LEASE_WITH = int(Operation.LEASE_WITH)
+_LEASE = int(Operation.LEASE)       # all other leases have the result of a LEASE_WITH
 _LEASES = select(lambda row: row.leases)
 _REFERENCE = Struct(">QI")          # the first delivery, and how many: they have numbers in a row
 _unpack_first = Struct(">I8xQ").unpack_from     # of a LEASE's result: count, delivery
@@ -60,7 +60,7 @@ def keep(request: bytes, reply: bytes, done: Done | None = None) -> bytes:
     hold, where that is at hand."""
     operation = request[_OPERATION_AT]
     if operation in _LEASES and request[_COUNT_FROM:REQUEST_HEAD_BYTES] == _ONE:
-        return keep_single(reply, operation == _LEASE_WITH)
+        return keep_single(reply, operation != _LEASE)
     if reply[_FORM_AT] != FORM_RESULTS:
         return reply
     commands, results = done or (split_commands(request, REQUEST_HEAD_BYTES), _results_of(reply))
@@ -86,7 +86,7 @@ def _shortened(commands: list[bytes], results: list[Result]) -> list[Result]:
     for command, (status, payload) in zip(commands, results, strict=True):
         operation = command[0] if command and status == _OK else 0
         if operation in _LEASES:
-            is_with = operation == _LEASE_WITH
+            is_with = operation != _LEASE
             count, delivery = (_unpack_first_with if is_with else _unpack_first)(payload)
             status = LEASED_WITH if is_with else LEASED
             payload = _REFERENCE.pack(delivery, count)
@@ -135,7 +135,7 @@ def _encode_leased(held: list[Lease], is_with: bool) -> bytes:
             for lease in held])
     return encode_lease_with_result(held[0].taken_ms, [
         (lease.message.id, lease.delivery, lease.message.deliveries, lease.message.sent_ms,
-         bytes(lease.message.body), lease.message.tags) for lease in held])
+         bytes(lease.message.body), lease.message.row_end()) for lease in held])
 
 
 def references(kept: bytes) -> Iterator[tuple[int, int]]:

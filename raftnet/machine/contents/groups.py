@@ -16,7 +16,7 @@ class Groups:
     __slots__ = ("behind", "behind_bytes", "inside")
 
     def __init__(self) -> None:
-        self.behind = SortedSet()       # of (group, place, Message)
+        self.behind = SortedSet()       # of (group, rank, Message)
         self.behind_bytes = 0           # of their bodies
         self.inside = ShardedDict()     # by group, how many messages; never 0
 
@@ -38,7 +38,7 @@ class Groups:
 
     def is_behind(self, message: Message) -> bool:
         """Return whether the message waits for its turn."""
-        first = self.behind.first_after((message.group, message.place))
+        first = self.behind.first_after((message.group, message.rank))
         return first is not None and first[2] is message
 
 

@@ -28,11 +28,13 @@ class Lease:
 class Leases:
     """All leases by delivery, and by deadline."""
 
-    __slots__ = ("by_delivery", "next_delivery", "_deadlines")
+    __slots__ = ("by_delivery", "next_delivery", "held_groups", "_deadlines")
 
     def __init__(self):
         self.by_delivery: ShardedDict[int, Lease] = ShardedDict()
         self.next_delivery = 1          # Invariant: above that of every lease, without its slot
+        # By (queue, group): how many of its leases are of a batch. These all begin with `restore`.
+        self.held_groups = ShardedDict()
         self._deadlines = Deadlines()
 
     def begin(self, leases: list[Lease]) -> None:
@@ -55,16 +57,29 @@ class Leases:
         """One that has its number: new, out of a snapshot, or its end is undone."""
         self.by_delivery[lease.delivery] = lease
         self._deadlines.add((lease.deadline_ms, lease.delivery))
+        if lease.message.turn:
+            self._hold(lease, 1)
 
     def end(self, lease: Lease) -> None:
         """Forget it. Where its beginning is undone, who does that restores the counter."""
         del self.by_delivery[lease.delivery]
         self._deadlines.discard((lease.deadline_ms, lease.delivery))
+        if lease.message.turn:
+            self._hold(lease, -1)
+
+    def _hold(self, lease: Lease, change: int) -> None:
+        key = lease.queue, lease.message.group
+        if count := self.held_groups.get(key, 0) + change:
+            self.held_groups[key] = count
+        else:
+            del self.held_groups[key]
 
     def end_all(self, leases: list[Lease]) -> None:
         """Forget some."""
         for lease in leases:
             del self.by_delivery[lease.delivery]
+            if lease.message.turn:
+                self._hold(lease, -1)
         self._deadlines.discard_rising(sorted([(lease.deadline_ms, lease.delivery)
                                                for lease in leases]))
 

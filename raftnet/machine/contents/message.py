@@ -9,6 +9,7 @@ knows when it was sent. A ready Message looks like a plain one only after a RELE
 from raftnet.machine.contents.history import History, unpack
 from raftnet.machine.paging.page import Body
 from raftnet.wire.queueresults import Event
+from raftnet.wire.receives import encode_row_end
 
 U64_MAX = 0xFFFF_FFFF_FFFF_FFFF     # of the numbers and times in snapshots and results
 _KEEP_BYTES = 8
@@ -18,11 +19,11 @@ class Message:
     """A message with all that is known of it."""
 
     __slots__ = ("place", "id", "body", "priority", "deliveries", "expires_ms", "origin", "events",
-                 "sent_ms", "ready_ms", "tags")
+                 "sent_ms", "ready_ms", "tags", "receipt", "turn")
 
     def __init__(self, place: int, message_id: int, body: Body, priority: int, deliveries: int,
                  expires_ms: int, origin: bytes, events: History, sent_ms: int = 0,
-                 ready_ms: int = 0, tags: bytes = b""):
+                 ready_ms: int = 0, tags: bytes = b"", receipt: int = 0, turn: int = 0):
         self.place = place              # order of delivery within the priority; each is given once
         self.id = message_id
         self.body = body
@@ -36,6 +37,9 @@ class Message:
         # no part of the replicated state or of a snapshot.
         self.ready_ms = ready_ms
         self.tags = tags                # group and keep time (queueresults.encode_tags), or empty
+        # Both are 0 unless its last delivery was a RECEIVE (operations/receives.py).
+        self.receipt = receipt          # with the option LATE: the number of that delivery
+        self.turn = turn                # with the option BATCH: its order within its group
 
     @property
     def history(self) -> tuple[Event, ...]:
@@ -52,10 +56,25 @@ class Message:
         """How long its outcome is stored; 0 if it is no job."""
         return int.from_bytes(self.tags[-_KEEP_BYTES:])
 
-    def at(self, place: int, ready_ms: int) -> "Message":
+    @property
+    def rank(self) -> int:
+        """Its order among the messages that are behind in its group."""
+        return self.turn or self.place
+
+    def row_end(self) -> bytes:
+        """Return the bytes that follow a leased message in the result of its lease."""
+        return encode_row_end(self.tags, self.origin, self.history) if self.receipt else self.tags
+
+    def at(self, place: int, ready_ms: int, turn: int = 0) -> "Message":
         """Return the same message with a new place."""
         return Message(place, self.id, self.body, self.priority, self.deliveries, self.expires_ms,
-                       self.origin, self.events, self.sent_ms, ready_ms, self.tags)
+                       self.origin, self.events, self.sent_ms, ready_ms, self.tags, 0, turn)
+
+    def delivered(self, receipt: int, turn: int) -> "Message":
+        """Return the message as a RECEIVE leases it."""
+        return Message(self.place, self.id, self.body, self.priority, self.deliveries + 1,
+                       self.expires_ms, self.origin, self.events, self.sent_ms, self.ready_ms,
+                       self.tags, receipt, turn)
 
     def with_body(self, body: Body) -> "Message":
         """Return the same message with its body stored elsewhere."""

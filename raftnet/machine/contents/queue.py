@@ -476,7 +476,7 @@ class Queue(Level):
 
     def put_behind(self, message: Message) -> None:
         """Hold a message until its turn. Its time to live keeps running."""
-        self.groups.behind.add((shared(message.group), message.place, message))
+        self.groups.behind.add((shared(message.group), message.turn or message.place, message))
         self._index(message.id, message)
         self.away_bytes += (size := len(message.body))
         self.groups.behind_bytes += size
@@ -498,7 +498,7 @@ class Queue(Level):
 
     def remove_behind(self, message: Message) -> None:
         """Remove a message that waits for its turn."""
-        self.groups.behind.discard((message.group, message.place, message))
+        self.groups.behind.discard((message.group, message.rank, message))
         self.by_id.discard(message.id)
         self.away_bytes -= len(message.body)
         self.groups.behind_bytes -= len(message.body)

@@ -23,6 +23,7 @@ class Wait:
     lease_ms: int = 0       # for so long; 0: for ever, it is a dequeue
     consumer: bytes = b""   # of a lease
     tells_sent: bool = False        # a lease with the newer form of result
+    options: int = 0        # of a RECEIVE
 
 
 class Waits:
@@ -37,10 +38,10 @@ class Waits:
 
     def begin(self, session: bytes, first_sequence: int, deadline_ms: int, queue: bytes,
               count: int, lease_ms: int = 0, consumer: bytes = b"",
-              tells_sent: bool = False) -> Wait:
+              tells_sent: bool = False, options: int = 0) -> Wait:
         """A new wait, behind all others."""
         wait = Wait(session, first_sequence, deadline_ms, self.next_number, queue, count, lease_ms,
-                    consumer, tells_sent)
+                    consumer, tells_sent, options)
         self.next_number += 1
         self.restore(wait)
         return wait

@@ -80,16 +80,30 @@ class Deliveries:
             executor.journal.append((queue.undo_delay, due_ms, message))
         executor.touched(name)
 
-    def bury(self, name: bytes, dead: bytes, message: Message, event: Event) -> None:
+    def bury(self, name: bytes, dead: bytes, message: Message, event: Event | None) -> None:
         """A message of the queue `name`, which is nowhere any more, becomes a dead letter at the
         end of the queue `dead`, however full that is."""
         self._move(dead, message, message.origin or name, event)
+
+    def bury_spent(self, name: bytes, queue: Queue, message: Message,
+                   event: Event | None = None) -> None:
+        """Make a dead letter of a message that was rejected or has used up its deliveries. `event`
+        is the end of its last delivery, unless its history has that already."""
+        executor, dead = self._executor, self.dead_letters_of(name, queue)
+        count_events(executor, queue, DELIVERY_LIMIT)
+        executor.touched(name)
+        if message.tags:
+            executor.groups_and_jobs.fail(name, queue, message, groupsandjobs.DEAD,
+                                          event.text if event else b"")
+        if executor.pager.has_pages:
+            message = message.with_body(executor.pager.page_again(dead, message.body))
+        self.bury(name, dead, message, event)
 
     def send_back(self, to: bytes, message: Message, event: Event) -> None:
         """A dead letter, which is nowhere any more, becomes an ordinary message again."""
         self._move(to, message, b"", event)
 
-    def _move(self, to: bytes, message: Message, origin: bytes, event: Event) -> None:
+    def _move(self, to: bytes, message: Message, origin: bytes, event: Event | None) -> None:
         queue = self._executor.queues.make(to)
         ttl_ms = 0 if queue.settings is None else queue.settings.ttl_ms
         tags, put = message.tags, self.put
@@ -102,7 +116,7 @@ class Deliveries:
         put(to, queue, Message(
             place, place if is_taken else message.id, message.body, message.priority, 0,
             later(self._executor.now_ms, ttl_ms) if ttl_ms else 0, origin,
-            self._with_event(message, event), message.sent_ms,
+            self._with_event(message, event) if event else message.events, message.sent_ms,
             0 if origin else self._executor.now_ms, tags))
 
     def _has_id(self, name: bytes, queue: Queue, message: Message, origin: bytes) -> bool:
@@ -222,6 +236,13 @@ class Deliveries:
             self._executor.leases.end(lease)
         queue.put_back(items)
 
+    def lend(self, queue: Queue, lease: Lease) -> None:
+        """Begin a lease that has its number. The caller undoes the removal of its message."""
+        self._undo_finish(queue, lease)
+        if self._executor.journal is not None:
+            self._executor.journal.append((self._undo_lease, queue, [lease], []))
+        self._executor.touched(lease.queue)
+
     def held(self, message_id: int, delivery: int) -> Lease | None:
         """The lease of that receipt, unless it has ended."""
         lease = self._executor.leases.by_delivery.get(delivery)
@@ -292,16 +313,17 @@ class Deliveries:
             executor.journal.append((executor.leases.extend, lease, before_ms))
 
     def give_back(self, lease: Lease, ended_ms: int, reason: int, text: bytes,
-                  delay_ms: int | None) -> bool:
+                  delay_ms: int | None, keeps_receipt: bool = False) -> bool:
         """End a delivery without success, and return whether the message became a dead letter.
 
         Otherwise it comes back after `delay_ms` (None: the queue's backoff), unless its time to
         live has ended. `reason` is a Reason, or RELEASED if the delivery is not to be counted.
+        With `keeps_receipt`, a message that has a late receipt does not become a dead letter.
         """
         queue = self.finish(lease)
         ready: list[Message] = []
         is_dead = self._come_back(lease, queue, self._rules(lease.queue, queue), ended_ms, reason,
-                                  text, delay_ms, ready)
+                                  text, delay_ms, ready, keeps_receipt)
         for message in ready:
             self.put(lease.queue, queue, message)
         return is_dead
@@ -351,12 +373,14 @@ class Deliveries:
         return queue.settings or defaults_of(name), self.dead_letters_of(name, queue)
 
     def _come_back(self, lease: Lease, queue: Queue, rules: tuple[Settings, bytes], ended_ms: int,
-                   reason: int, text: bytes, delay_ms: int | None, ready: list[Message]) -> bool:
+                   reason: int, text: bytes, delay_ms: int | None, ready: list[Message],
+                   keeps_receipt: bool = False) -> bool:
         """What becomes of the message of a delivery that ended without success: whether it is a
         dead letter. Where it is ready at once, it is added to `ready`, and the caller puts it."""
         executor = self._executor
         name, message = lease.queue, lease.message
         settings, dead = rules
+        receipt = message.receipt if keeps_receipt else 0
         count_events(executor, queue, reason)
         if reason == RELEASED:
             deliveries, events = message.deliveries - 1, message.events
@@ -364,18 +388,16 @@ class Deliveries:
             deliveries = message.deliveries
             event = Event(lease.taken_ms, ended_ms, executor.index, deliveries, reason,
                           lease.consumer, text)
-            if dead and (reason == _REJECTED or 0 < settings.delivery_limit <= deliveries):
-                count_events(executor, queue, DELIVERY_LIMIT)
-                if message.tags:
-                    executor.groups_and_jobs.fail(name, queue, message, groupsandjobs.DEAD, text)
-                if executor.pager.has_pages:
-                    message = message.with_body(executor.pager.page_again(dead, message.body))
-                self.bury(name, dead, message, event)
+            if dead and (reason == _REJECTED or 0 < settings.delivery_limit <= deliveries
+                         and not receipt):
+                self.bury_spent(name, queue, message, event)
                 return True
             events = self._with_event(message, event)
+        if turn := message.turn:        # the receipt of a batch ends with its lease
+            receipt, turn = 0, 0 if message.origin else turn
         message = Message(message.place, message.id, message.body, message.priority, deliveries,
                           message.expires_ms, message.origin, events, message.sent_ms,
-                          message.ready_ms, message.tags)
+                          message.ready_ms, message.tags, receipt, turn)
         if delay_ms is None:
             delay_ms = min(settings.backoff_max_ms, settings.backoff_ms
                            << min(message.deliveries - 1, _DOUBLINGS_MAX))
@@ -387,10 +409,12 @@ class Deliveries:
                 due_ms = min(due_ms, message.expires_ms)
             if not was_delivered(message):
                 # RELEASE has reset its count, so only a new place tells it from a new message.
-                message = message.at(self.place(), message.ready_ms)
+                message = message.at(self.place(), message.ready_ms, turn)
             if reason == RELEASED and executor.state_version >= WAITING_SINCE:
                 message.__class__ = Waiting     # nothing else refers to this new object
             self.delay(name, queue, due_ms, message)
+        elif turn:
+            executor.groups_and_jobs.rejoin(name, queue, message)
         else:
             ready.append(message)
         return False
@@ -423,7 +447,7 @@ class Deliveries:
             lease = executor.leases.earliest()
             if lease is None or lease.deadline_ms > now_ms:
                 break
-            self.give_back(lease, lease.deadline_ms, _LEASE_EXPIRED, b"", 0)
+            self.give_back(lease, lease.deadline_ms, _LEASE_EXPIRED, b"", 0, True)
         for due, carry_out in ((self.delays, self._end_delay), (self.expiries, self._expire),
                                   (self.dedups, self._forget)):
             for _ in range(limit):
@@ -443,6 +467,9 @@ class Deliveries:
             self._time_out(name, queue, message, was_delivered(message))
         elif message.tags and not was_delivered(message):
             self._executor.groups_and_jobs.join(name, queue, message.at(self.place(), due_ms))
+        elif message.turn:
+            self._executor.groups_and_jobs.rejoin(name, queue,
+                                                  message.at(self.place(), due_ms, message.turn))
         else:
             self.put(name, queue, message.at(self.place(), due_ms))
 

@@ -44,12 +44,13 @@ def _by_settings(queue: Queue, now_ms: int) -> int:
 
 def first_wake(queue: Queue) -> tuple[int, int] | None:
     """Return (time, 0) if nothing but time keeps the queue from serving a waiter, or else None."""
-    if queue.waiters is None or not queue.ready() or _is_leased_out(queue):
+    if queue.waiters is None or not queue.ready() or is_leased_out(queue):
         return None
     return max(0, -((_EARLY_NS - queue.free_ns) // _MS_NS)), 0
 
 
-def _is_leased_out(queue: Queue) -> bool:
+def is_leased_out(queue: Queue) -> bool:
+    """Return whether the queue has as many leases as its settings allow."""
     return queue.settings is not None and 0 < queue.settings.leased_max <= len(queue.leased or ())
 
 
@@ -80,20 +81,25 @@ class DeliveryLimits:
             return Bound.NONE
         if _by_settings(queue, self._executor.now_ms):
             return Bound.MEMORY
-        return Bound.LEASED_MAX if _is_leased_out(queue) else Bound.RATE
+        return Bound.LEASED_MAX if is_leased_out(queue) else Bound.RATE
 
     def take(self, name: bytes, queue: Queue, count: int, room: int, lease_ms: int,
-             consumer: bytes, tells_sent: bool) -> tuple[Result, int, int]:
+             consumer: bytes, tells_sent: bool, options: int = 0) -> tuple[Result, int, int]:
         """Dequeue or, with `lease_ms`, lease messages of a queue that has a ready one. Returns the
-        result, the room that is left, and the number of messages."""
-        executor = self._executor
+        result, the room that is left, and the work: the number of messages, and more for those that
+        a RECEIVE with these `options` has not delivered."""
+        executor, passed = self._executor, 0
         count = min(count, self.permitted(name, queue, bool(lease_ms)))
         if not count:
             return (EMPTY, b""), room, 0
         if lease_ms:
             first = executor.leases.next_delivery
-            result, room = executor.deliveries.lease(name, queue, count, room, lease_ms, consumer,
-                                                     tells_sent)
+            if options:
+                result, room, passed = executor.receives.lease(
+                    name, queue, room, (count, lease_ms, consumer, options))
+            else:
+                result, room = executor.deliveries.lease(name, queue, count, room, lease_ms,
+                                                         consumer, tells_sent)
             given = executor.leases.next_delivery - first
             if given and executor.throttle.is_on:
                 executor.throttle.add(name, -given)
@@ -102,7 +108,7 @@ class DeliveryLimits:
         if given and queue.settings is not None and queue.settings.rate_per_day:
             self._set_free(queue, max(queue.free_ns, executor.now_ms * _MS_NS)
                            + given * _interval_ns(queue.settings.rate_per_day))
-        return result, room, given
+        return result, room, given + passed
 
     def change_rate(self, queue: Queue, old_per_day: int, new_per_day: int) -> None:
         """Let the next delivery be due one new interval after the last. A queue without a rate
@@ -159,7 +165,8 @@ class DeliveryLimits:
             if not self.permitted(name, queue, bool(wait.lease_ms)) or not self._may_serve():
                 break
             result, _, count = self.take(name, queue, wait.count, executor.take_waiter(queue, wait),
-                                         wait.lease_ms, wait.consumer, wait.tells_sent)
+                                         wait.lease_ms, wait.consumer, wait.tells_sent,
+                                         wait.options)
             executor.ended.append((wait, *executor.explained(result)))
             self._left -= count or 1        # a refusal is work too
         self.note(name, queue)

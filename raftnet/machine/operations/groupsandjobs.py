@@ -62,15 +62,31 @@ class GroupsAndJobs:
             groups = queue.groups
             inside = groups.inside.get(group, 0)
             if inside and (inside >= _limit_of(queue) or groups.first_behind(group) is not None):
-                queue.put_behind(message)
-                if message.expires_ms:
-                    executor.deliveries.expiries.note(name, message.expires_ms, message.place)
-                if executor.journal is not None:
-                    executor.journal.append((queue.remove_behind, message))
-                executor.touched(name)
+                self._put_behind(name, queue, message)
                 return
             self._count(groups, group, 1)
         executor.deliveries.put(name, queue, message)
+
+    def take_in(self, queue: Queue, message: Message) -> None:
+        """Let a message that is behind into its group, beyond the limit, for a batch."""
+        assert queue.groups is not None
+        self.remove_behind(queue, message)
+        self._count(queue.groups, message.group, 1)
+
+    def rejoin(self, name: bytes, queue: Queue, message: Message) -> None:
+        """Put a message that returns from a batch behind, at its turn. The last one to return lets
+        the first one in."""
+        self._put_behind(name, queue, message)
+        self._let_in(name, queue, message.group)
+
+    def _put_behind(self, name: bytes, queue: Queue, message: Message) -> None:
+        executor = self._executor
+        queue.put_behind(message)
+        if message.expires_ms:
+            executor.deliveries.expiries.note(name, message.expires_ms, message.place)
+        if executor.journal is not None:
+            executor.journal.append((queue.remove_behind, message))
+        executor.touched(name)
 
     def leave(self, name: bytes, queue: Queue, message: Message, state: bytes = jobs.DONE,
               text: bytes = b"", is_inside: bool = True) -> None:

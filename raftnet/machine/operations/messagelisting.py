@@ -147,7 +147,7 @@ def _by_id(queue: Queue, message_id: int) -> list[Found]:
         return [(_LEASED, entry.message.place, entry.message.priority, entry.message, entry)]
     if isinstance(entry, tuple):
         return [_delayed(entry)]
-    return [(_BEHIND if queue.is_behind(entry) else _READY, entry.place, entry.priority, entry, 0)]
+    return [(_BEHIND if queue.is_behind(entry) else _READY, entry.rank, entry.priority, entry, 0)]
 
 
 def _in_order(queue: Queue, leases: Leases, query: Query, most: int) -> Iterator[Found]:
@@ -165,9 +165,9 @@ def _in_order(queue: Queue, leases: Leases, query: Query, most: int) -> Iterator
             message = lease.message
             yield _LEASED, message.place, message.priority, message, lease
     if states & _BEHIND and queue.groups:
-        for _, _, message in queue.groups.behind.after(
+        for _, rank, message in queue.groups.behind.after(
                 (group, place + 1) if state == _BEHIND else ()):
-            yield _BEHIND, message.place, message.priority, message, 0
+            yield _BEHIND, rank, message.priority, message, 0
 
 
 def _ready(queue: Queue, after: Position, most: int) -> Iterator[Found]:

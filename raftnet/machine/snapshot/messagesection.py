@@ -2,10 +2,11 @@
 
 Rules: as in sections.py. Queues are in order of their names. Each has its leased messages by
 delivery, the delayed ones by due time, the ready ones by priority and place, and those that wait
-for their turn by group and place. Ready messages are compared with the plain ones of their
+for their turn by group and rank. Ready messages are compared with the plain ones of their
 priority, which were loaded before, in one pass along both. An item ends with the enqueue time
-(since version 3 of the replicated state) and the tags (since version 4). If the snapshot refers to
-pages, each queue begins with its compact messages (expiring.py), in packed items.
+(since version 3 of the replicated state) and the tags (since version 4), and may have the marks of
+a RECEIVE (since version 5). If the snapshot refers to pages, each queue begins with its compact
+messages (expiring.py), in packed items.
 """
 
 import struct
@@ -24,11 +25,10 @@ from raftnet.machine.contents.queue import Level, Queue
 from raftnet.machine.machinestate import MachineState
 from raftnet.machine.paging.page import Body
 from raftnet.machine.snapshot.bodies import REFERENCE, BodyReader, BodyWriter
-from raftnet.machine.snapshot.queuesections import JOBS_SINCE, check_may_hold_back
+from raftnet.machine.snapshot.queuesections import JOBS_SINCE, RECEIVE_SINCE, check_may_hold_back
 from raftnet.machine.snapshot.sectionitems import (PIECE_BYTES, ROWS_MAX, ascending, name_item,
                                                    packed_item, take, take_name, take_packed,
                                                    take_text)
-from raftnet.wire.fields import take_flag
 from raftnet.wire.listings import WAITING_SINCE
 from raftnet.wire.operations import Operation
 from raftnet.wire.queueresults import Event, Reason, encode_history, take_history
@@ -43,6 +43,9 @@ _EXPIRING = struct.Struct(">QQBIQ27sI")
 _ZEROS = bytes(27)
 _U32 = struct.Struct(">I")
 _SENT = _KEEP = struct.Struct(">Q")
+_FLAGS = struct.Struct(">B")
+_TAGGED, _MARKED = 1, 2     # the flags that say what follows
+_MARKS = struct.Struct(">QQ")       # Message.receipt, Message.turn
 SENT_SINCE = 3          # the version of the replicated state
 _RELEASE_SINCE, _REJECT_SINCE = Operation.RELEASE.row.since, Operation.REJECT.row.since
 _COMPACT, _LEASED, _DELAYED, _READY, _BEHIND = range(5)     # where a message is, in this order
@@ -65,7 +68,8 @@ def message_items(machine: MachineState, bodies: BodyWriter) -> Iterator[bytes]:
                                 message.deliveries, message.expires_ms, until_ms, delivery,
                                 taken_ms), texts,
             _U32.pack(length), body, _SENT.pack(message.sent_ms) if version >= SENT_SINCE else b"",
-            b"" if version < JOBS_SINCE else b"\1" + message.tags if message.tags else b"\0"))
+            b"" if version < JOBS_SINCE else _marked(message) if message.receipt or message.turn
+            else b"\1" + message.tags if message.tags else b"\0"))
 
     by_name = executor.queues.by_name
     for name in sorted(by_name):
@@ -89,6 +93,11 @@ def message_items(machine: MachineState, bodies: BodyWriter) -> Iterator[bytes]:
             yield item(head, _BEHIND, message)
 
 
+def _marked(message: Message) -> bytes:
+    return (_FLAGS.pack(_MARKED + _TAGGED * bool(message.tags)) + message.tags
+            + _MARKS.pack(message.receipt, message.turn))
+
+
 def _compact_items(head: bytes, messages: ExpiringSet, bodies: BodyWriter) -> Iterator[bytes]:
     for numbers, batch in messages.batches(ROWS_MAX):
         values, end = iter(batch), 0
@@ -109,6 +118,7 @@ class MessageLoader:
         self._due_ms_max = later(machine.time_ms, executor.config.delay_ms_max)
         self._tells_sent = machine.state_version >= SENT_SINCE
         self._has_tags = machine.state_version >= JOBS_SINCE
+        self._flags_max = _TAGGED + _MARKED * (machine.state_version >= RECEIVE_SINCE)
         self._reasons = (_REASONS if machine.state_version >= _REJECT_SINCE
                          else _REASONS - {Reason.REJECTED})
         self._sent_ms = 0               # of the last message: mostly the same object serves
@@ -163,10 +173,13 @@ class MessageLoader:
                 self._sent_ms = sent_ms
             if sent_ms > self._machine.time_ms:
                 raise MalformedError("invalid snapshot: a message's enqueue time is in the future")
-        tags = b""
+        tags, flags = b"", 0
         if self._has_tags:
-            is_tagged, offset = take_flag(piece, offset)
-            if is_tagged:
+            (flags,) = take(_FLAGS, piece, offset)
+            offset += _FLAGS.size
+            if flags > self._flags_max:
+                raise MalformedError("invalid snapshot: a message has invalid flags")
+            if flags & _TAGGED:
                 tags, offset = self._take_tags(piece, offset)
         if name != self._name:
             self._begin(name)
@@ -180,12 +193,17 @@ class MessageLoader:
         expires_ms, until_ms, taken_ms = self._times
         message = Message(place, place if place == message_id else message_id, body, priority,
                           deliveries, expires_ms, origin, events, self._sent_ms, ready_ms, tags)
+        if flags & _MARKED:
+            message.receipt, message.turn = take(_MARKS, piece, offset)
+            offset += _MARKS.size
+            self._check_marks(message, where, delivery)
         if (where == _DELAYED and delivery == 1 and was_delivered(message)
                 and self._machine.state_version >= WAITING_SINCE):
             message.__class__, delivery = Waiting, 0
         order = ((_LEASED, delivery, 0) if where == _LEASED else
                  (_DELAYED, until_ms, place) if where == _DELAYED else
-                 (_READY, priority, place) if where == _READY else (_BEHIND, message.group, place))
+                 (_READY, priority, place) if where == _READY
+                 else (_BEHIND, message.group, message.rank))
         if (order <= self._order or not _LEASED <= where <= _BEHIND or where != _LEASED
                 and (delivery or taken_ms or consumer or where != _DELAYED and until_ms)):
             raise MalformedError("invalid snapshot: messages are out of order, or a message has "
@@ -283,6 +301,24 @@ class MessageLoader:
                     and event.reason in self._reasons):
                 raise MalformedError("invalid snapshot: invalid event in a message's history")
 
+    def _check_marks(self, message: Message, where: int, delivery: int) -> None:
+        receipt, turn = message.receipt, message.turn
+        if where == _LEASED:
+            is_valid = receipt in (0, delivery) and (receipt or turn)
+        elif where == _READY:       # a SETTLE may restore its lease
+            is_valid = (not turn and message.deliveries and message.events
+                        and self._is_given(receipt))
+        else:
+            is_valid = (turn and not receipt and not message.origin
+                        and (where == _BEHIND or was_delivered(message)))
+        if not is_valid or turn and not (message.group and turn < self._executor.next_message_id):
+            raise MalformedError("invalid snapshot: a message has an invalid receipt or turn")
+
+    def _is_given(self, delivery: int) -> bool:
+        """Return whether the queue may have given a lease with this number."""
+        counter = delivery if delivery <= COUNTER_MASK else delivery - first_delivery(self._name)
+        return 1 <= counter < self._executor.leases.next_delivery
+
     def _take_tags(self, piece: bytes, offset: int) -> tuple[bytes, int]:
         """Return a group and a keep time as `Message.tags`, and the offset after them."""
         group, end = take_text(piece, offset)
@@ -306,7 +342,7 @@ class MessageLoader:
     def _put_behind(self, message: Message) -> None:
         groups = self._queue.groups
         if (groups is None or message.group not in groups.inside or message.origin
-                or message.deliveries):
+                or message.deliveries and not message.turn):
             raise MalformedError("invalid snapshot: a message waits for its turn in a free group, "
                                  "or was already delivered")
         self._keep(message.place)
@@ -324,15 +360,14 @@ class MessageLoader:
     def _lend(self, message: Message, deadline_ms: int, delivery: int, taken_ms: int,
               consumer: bytes) -> None:
         leases = self._executor.leases
-        counter = delivery if delivery <= COUNTER_MASK else delivery - first_delivery(self._name)
-        if not (1 <= counter < leases.next_delivery and delivery not in leases.by_delivery):
+        if not self._is_given(delivery) or delivery in leases.by_delivery:
             raise MalformedError("invalid snapshot: a delivery number is duplicated or invalid")
         if not (message.deliveries and taken_ms <= self._machine.time_ms
                 and taken_ms <= deadline_ms <= self._deadline_ms_max):
             raise MalformedError("invalid snapshot: invalid lease")
         place, priority = message.place, message.priority
         self._keep(place)
-        if place > self._highest.get(priority, 0):
+        if place > self._highest.get(priority, 0) and not message.turn:     # a batch overtakes
             self._highest[priority] = place
         if consumer != self._consumer:
             self._consumer = consumer

@@ -16,7 +16,9 @@ from raftnet.machine.machinestate import MachineState
 from raftnet.machine.snapshot.bodies import BodyReader, BodyWriter
 from raftnet.machine.snapshot.sectionitems import (ascending, columns, name_item, take, take_column,
                                                    take_name, take_text)
+from raftnet.wire.operations import Operation
 from raftnet.wire.queuecommands import Expired, Overflow
+from raftnet.wire.receives import OPTIONS_MAX
 
 # Delivery limit to longest back-off; dead-letter queue; since version 3 what expired messages do.
 _SETTINGS = struct.Struct(">8Q")
@@ -26,9 +28,12 @@ _EXPIRED_SINCE = 3
 _LIMITS = struct.Struct(">3Q16s")
 JOBS_SINCE = 4
 _FREE_AHEAD_MS_MAX = 2 * 86_400_000     # more than one delivery at the lowest rate takes
-# Session, sequence, lease; consumer; since version 3 whether the result tells when each was sent.
+# Session, sequence, lease; consumer; since version 3 whether the result tells when each was sent,
+# plus twice the options of a RECEIVE.
 _WAIT_LEASE = struct.Struct(">16sQQ")
+_FORM = struct.Struct(">B")
 _TELLS_SENT_SINCE = 3
+RECEIVE_SINCE = Operation.RECEIVE.row.since
 _DEDUP = struct.Struct(">QQ")               # expiry, message id; dedup id
 
 
@@ -183,7 +188,8 @@ def wait_lease_items(machine: MachineState) -> Iterator[bytes]:
         if wait.lease_ms:
             yield b"".join((
                 _WAIT_LEASE.pack(wait.session, wait.first_sequence, wait.lease_ms),
-                name_item(wait.consumer), bytes((wait.tells_sent,)) if has_form else b""))
+                name_item(wait.consumer),
+                bytes((wait.tells_sent + 2 * wait.options,)) if has_form else b""))
 
 
 class WaitLeaseLoader:
@@ -193,6 +199,7 @@ class WaitLeaseLoader:
         self._waits = machine.executor.waits
         self._lease_ms_max = machine.executor.config.lease_ms_max
         self._has_form = machine.state_version >= _TELLS_SENT_SINCE
+        self._options_max = OPTIONS_MAX if machine.state_version >= RECEIVE_SINCE else 0
         self._number = 0            # of the last wait
 
     def item(self, piece: bytes, offset: int, _: bool) -> int:
@@ -206,11 +213,11 @@ class WaitLeaseLoader:
         self._number = wait.number
         wait.lease_ms, wait.consumer = lease_ms, consumer
         if self._has_form:
-            form = piece[offset:offset + 1]
-            if form not in (b"\0", b"\1"):
+            options, tells_sent = divmod(take(_FORM, piece, offset)[0], 2)
+            if options > (self._options_max if tells_sent else 0):
                 raise MalformedError("invalid snapshot: a waiting lease request has an invalid "
                                      "result form")
-            wait.tells_sent = form == b"\1"
+            wait.tells_sent, wait.options = bool(tells_sent), options
             offset += 1
         return offset
 

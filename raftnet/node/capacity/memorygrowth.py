@@ -313,6 +313,10 @@ class Growth:
         self.others += (len(command) // _RECEIPT_BYTES * EVENT_BYTES
                         + self._once("dead letters", QUEUE_BYTES + 2 * INDEX_BYTES))
 
+    def _resume(self, command: bytes) -> None:
+        self._give_back(command)
+        self.others += len(command) // _RECEIPT_BYTES * LEASE_BYTES + INDEX_BYTES
+
     def _redrive(self, command: bytes) -> None:
         name, offset = take_name(command)
         queue = self._executor.queues.by_name.get(name, _EMPTY)
@@ -424,7 +428,8 @@ def _decode_head(command: bytes) -> _Head:
 _BY_KIND: dict[Memory, Callable[[Growth, bytes], None]] = {
     Memory.NONE: Growth._nothing, Memory.ADDS: Growth._enqueue, Memory.TICKS: Growth._tick,
     Memory.TAKES: Growth._take, Memory.READS: Growth._read, Memory.GETS: Growth._get,
-    Memory.RETURNS: Growth._give_back, Memory.REDRIVES: Growth._redrive,
+    Memory.RETURNS: Growth._give_back, Memory.RESUMES: Growth._resume,
+    Memory.REDRIVES: Growth._redrive,
     Memory.PROMOTES: Growth._promote, Memory.ACKS: Growth._acknowledge,
     Memory.STORES: Growth._store, Memory.PUTS: Growth._put, Memory.DELETES: Growth._delete,
     Memory.PLANS: Growth._plan, Memory.LINKS: Growth._link, Memory.CONFIGURES: Growth._configure,

@@ -9,6 +9,7 @@ from raftnet.client.values.checks import U64_MAX, short_text
 from raftnet.client.values.statuses import LIMIT_MEANING
 from raftnet.config import MachineConfig
 from raftnet.errors import ErrorCode, MalformedError, RefusedError
+from raftnet.input.messageuuids import id_in_uuid
 from raftnet.input.quantities import read_time, read_whole
 from raftnet.web.api.routes import Parameter, Schema
 from raftnet.wire.commands import Status
@@ -75,7 +76,9 @@ def positive(most: int) -> Callable[[str], int]:
     return read
 
 
-read_id = positive(U64_MAX)
+def read_id(text: str) -> int:
+    """Parse a message id, which may be an SQS MessageId."""
+    return id_in_uuid(text) or positive(U64_MAX)(text)
 
 
 def _ids(text: str) -> list[int]:

@@ -9,5 +9,6 @@ attributes.py   the rules for queue attributes, and the settings that they stand
 queues.py       operations on queues
 contents.py     the rules for message bodies and message attributes
 sending.py, receiving.py, receipts.py     operations on messages
+deadletters.py  the sources of a dead-letter queue, and message move tasks
 repeats.py      recent answers of ReceiveMessage, for retries
 """

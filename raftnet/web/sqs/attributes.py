@@ -38,15 +38,20 @@ def checked(queue: str, given: dict[str, str]) -> dict[str, str]:
         if name not in _READERS:
             raise SqsError("InvalidAttributeName", f"{shown(name)} is not an attribute that can be "
                            f"set: use one of {', '.join(_READERS)}")
-        if name in FIFO_DEFAULTS and name != FIFO and not is_fifo(queue):
+        if name in FIFO_DEFAULTS and not is_fifo(queue):
             raise SqsError("InvalidAttributeName", f"{name} is only for FIFO queues: omit it, or "
                            "create a queue whose name ends in .fifo")
         try:
             found[name] = _READERS[name](value)
         except ValueError as error:
-            raise SqsError("InvalidAttributeValue",
+            raise SqsError("InvalidParameterValue" if name == REDRIVE else "InvalidAttributeValue",
                            f"{name} cannot be {shown(value)}: {error}") from None
     return found
+
+
+def name_in_arn(arn: str) -> str:
+    """Return the name of the queue with this ARN, or "" if it is not the ARN of a queue."""
+    return match[1] if (match := _ARN(arn)) else ""
 
 
 def read_redrive(policy: str) -> tuple[str, int]:
@@ -55,12 +60,12 @@ def read_redrive(policy: str) -> tuple[str, int]:
     if not policy:
         return "", 0
     found = _json_object(policy)
-    arn = _ARN(str(found.pop("deadLetterTargetArn", "")))
+    name = name_in_arn(str(found.pop("deadLetterTargetArn", "")))
     receives = str(found.pop("maxReceiveCount", _RECEIVES_DEFAULT))
-    if arn is None or found:
+    if not name or found:
         raise ValueError("it must have only deadLetterTargetArn, the QueueArn of a queue, and "
                          "maxReceiveCount")
-    return arn[1], int(_integer(1, _RECEIVES_MAX, receives, "maxReceiveCount"))
+    return name, int(_integer(1, _RECEIVES_MAX, receives, "maxReceiveCount"))
 
 
 # --- settings, by the names that `configure` takes

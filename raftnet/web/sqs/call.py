@@ -13,6 +13,7 @@ from raftnet.config import WireConfig
 from raftnet.report.jsonforms import printable
 from raftnet.web.http.messages import Request
 from raftnet.web.service import Service
+from raftnet.web.sqs.attributes import name_in_arn
 from raftnet.web.sqs.catalog import Catalog, Record, not_found
 from raftnet.web.sqs.errors import SqsError, shown
 from raftnet.web.sqs.fields import Fields, is_identifier
@@ -35,6 +36,7 @@ class Call:
     fields: Fields
     key_id: str                 # empty if the cluster has no tokens
     is_https: bool
+    keep_client: Callable[[], object] = bool    # keeps `client` open while the current task runs
     told: Callable[[bool], Awaitable[None]] | None = None
 
     @property
@@ -50,14 +52,16 @@ class Call:
     @property
     def invocation_id(self) -> str:
         """The id that an SDK sends with every attempt of one call, or "" if there is none."""
-        found = self.request.headers.get("amz-sdk-invocation-id", "")
+        headers = self.request.headers      # the second name is that of the SDK for PHP
+        found = headers.get("amz-sdk-invocation-id") or headers.get("aws-sdk-invocation-id", "")
         return found if is_identifier(found) else ""
 
     @property
     def shard(self) -> int:
-        """The shard of the queue in QueueUrl or QueueName; 0 if there is none."""
+        """The shard of the queue in QueueUrl, QueueName or SourceArn; 0 if there is none."""
         try:
-            name = self.fields.optional("QueueName", str)
+            name = (self.fields.optional("QueueName", str)
+                    or name_in_arn(self.fields.optional("SourceArn", str) or ""))
             return shard_of(self.client, to_bytes(self.allowed(name) if name
                                                   else self.queue_name()))
         except SqsError:

@@ -118,6 +118,8 @@ class Catalog:
                 settings = {"delivery_limit": entry.settings["delivery_limit"]}
         elif may_write:
             operations.append({"delete": key})
+            if len(to_bytes(moves := moves_key(entry.name))) <= TEXT_BYTES_MAX:
+                operations.append({"delete": moves})
         if settings:
             operations.append({"configure": entry.name, "settings": settings})
         try:
@@ -153,6 +155,11 @@ async def read_entry(client: AsyncClient, name: str) -> Entry:
     item = await _item_of(client, name)
     return Entry(name, _read_record(name, item), item.version if item else 0,
                  await client.queue(name).describe())
+
+
+def moves_key(name: str) -> str:
+    """Return the key that stores the message move tasks of a queue."""
+    return f"{name}/sqs-moves"
 
 
 def not_found(name: str) -> SqsError:

@@ -21,11 +21,11 @@ _NUMBER = re.compile(r"(?=.{1,256}\Z)[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([eE][+-]?
 _DIGITS_MAX, _NUMBER_MIN, _NUMBER_MAX = 38, Decimal("1e-128"), Decimal("1e126")
 
 
-def checked_text(text: str, subject: str) -> str:
+def checked_text(text: str, subject: str, code: str = "InvalidParameterValue") -> str:
     """Return the text, or raise SqsError if it has a character that SQS does not allow."""
     if match := _FORBIDDEN(text):
-        raise SqsError("InvalidMessageContents", f"{subject} has the character "
-                       f"U+{ord(match[0]):04X}, which SQS does not allow: encode it in base64")
+        raise SqsError(code, f"{subject} has the character U+{ord(match[0]):04X}, which SQS does "
+                       "not allow: encode it in base64")
     return text
 
 
@@ -63,6 +63,13 @@ def read_trace_header(message: Fields) -> str:
         raise invalid(f"{TRACE_HEADER} can have at most {_TRACE_HEADER_LENGTH_MAX} characters, not "
                       f"{len(found)}")
     return found
+
+
+def trace_header_in(headers: Mapping[str, str]) -> str:
+    """Return the trace header of an HTTP request, or "" if it has none that can be stored."""
+    found = headers.get("x-amzn-trace-id", "")
+    is_valid = len(found) <= _TRACE_HEADER_LENGTH_MAX and found.isascii() and found.isprintable()
+    return found if is_valid else ""
 
 
 def _read_attribute(name: str, fields: Fields) -> Attribute:

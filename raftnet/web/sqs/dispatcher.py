@@ -18,7 +18,15 @@ from raftnet.web.auth.crosssite import Guard
 from raftnet.web.http.limits import KIB, MIB, Limits
 from raftnet.web.http.messages import Problem, Request, Response, Work, refusing
 from raftnet.web.service import Service
-from raftnet.web.sqs import errors, queues, receipts, receiving, sending, signature
+from raftnet.web.sqs import (
+    deadletters,
+    errors,
+    queues,
+    receipts,
+    receiving,
+    sending,
+    signature,
+)
 from raftnet.web.sqs.call import Call
 from raftnet.web.sqs.catalog import Catalog
 from raftnet.web.sqs.errors import SqsError, shown
@@ -68,14 +76,14 @@ OPERATIONS = {
     "DeleteMessage": Operation(receipts.delete_message),
     "DeleteMessageBatch": Operation(receipts.delete_message_batch),
     "ChangeMessageVisibility": Operation(receipts.change_message_visibility),
-    "ChangeMessageVisibilityBatch": Operation(receipts.change_message_visibility_batch)}
-UNSUPPORTED = {
-    **dict.fromkeys(("StartMessageMoveTask", "ListMessageMoveTasks", "CancelMessageMoveTask",
-                     "ListDeadLetterSourceQueues"),
-                    "`raftnet inspect -q QUEUE` shows where dead letters came from, and `raftnet "
-                    "redrive -q QUEUE` moves them back"),
-    **dict.fromkeys(("AddPermission", "RemovePermission"),
-                    "grant access with `raftnet token create NAME --role ROLE --prefix PREFIX`")}
+    "ChangeMessageVisibilityBatch": Operation(receipts.change_message_visibility_batch),
+    "ListDeadLetterSourceQueues": Operation(deadletters.list_source_queues, Role.READ),
+    "ListMessageMoveTasks": Operation(deadletters.list_tasks, Role.READ),
+    "StartMessageMoveTask": Operation(deadletters.start_task),
+    "CancelMessageMoveTask": Operation(deadletters.cancel_task)}
+UNSUPPORTED = dict.fromkeys(
+    ("AddPermission", "RemovePermission"),
+    "grant access with `raftnet token create NAME --role ROLE --prefix PREFIX`")
 
 
 def is_aws_request(head: Request) -> bool:
@@ -180,8 +188,8 @@ class Dispatcher:
         try:
             if signed is not None:
                 caller = await self._authenticate(signed, request)
-            response = await self._run(name, operation, caller.service if caller else self._own,
-                                       signed.key_id if signed else "", request)
+            response = await self._run(name, operation, caller, signed.key_id if signed else "",
+                                       request)
         except Problem as problem:
             response = _json_response(problem)
         except RaftnetError as error:
@@ -193,13 +201,14 @@ class Dispatcher:
         self._own.requests[f"SQS {name}", response.status] += 1
         return response
 
-    async def _run(self, name: str, operation: Operation, service: Service, key_id: str,
+    async def _run(self, name: str, operation: Operation, caller: Caller | None, key_id: str,
                    request: Request) -> Response:
+        service = caller.service if caller else self._own
         if service.grant is not None and service.grant.role < operation.role:
             raise SqsError("AccessDenied", f"your token has the {service.grant.role.name.lower()} "
                            f"role, but {name} needs the {operation.role.name.lower()} role")
         call = Call(service, self._catalog, self._repeats, request, read_fields(request.body),
-                    key_id, self._is_https)
+                    key_id, self._is_https, caller.note_request if caller else bool)
         await service.acks.send()
         if service.store.map is None:
             result = await operation.run(call)

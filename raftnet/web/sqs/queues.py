@@ -10,6 +10,8 @@ from dataclasses import replace
 
 from raftnet.client.aio.shardmap import queues_page
 from raftnet.client.calls.topics import as_text
+from raftnet.client.values.checks import to_bytes
+from raftnet.client.values.settings import Settings
 from raftnet.errors import StateRefusedError
 from raftnet.web.sqs import attributes
 from raftnet.web.sqs.attributes import FIFO, REDRIVE, RETENTION, is_fifo
@@ -27,6 +29,7 @@ _TAGS_MAX, _TAG_KEY_MAX, _TAG_VALUE_MAX = 50, 128, 256
 _REPORTED = ("ApproximateNumberOfMessages", "ApproximateNumberOfMessagesNotVisible",
              "ApproximateNumberOfMessagesDelayed", "CreatedTimestamp", "LastModifiedTimestamp",
              "QueueArn")
+_Pages = AsyncGenerator[list[bytes], None]
 
 
 async def create_queue(call: Call) -> Object:
@@ -36,10 +39,12 @@ async def create_queue(call: Call) -> Object:
     if not _NAME(name.removeprefix(as_text(call.prefix))) and not _NAME(name):
         raise invalid("QueueName must have 1 to 80 ASCII letters, digits, hyphens and underscores, "
                       f"and may end in .fifo, but it is {shown(name)}")
-    given = attributes.checked(call.allowed(name), call.fields.mapping("Attributes", str))
-    if (given.pop(FIFO, "") == "true") != is_fifo(name):
+    name, given = call.allowed(name), call.fields.mapping("Attributes", str)
+    if (given.get(FIFO, "").lower() == "true") != is_fifo(name):
         raise invalid("a FIFO queue needs both a name that ends in .fifo and the attribute "
                       "FifoQueue=true: give both or neither")
+    given = attributes.checked(name, given)
+    given.pop(FIFO, None)
     tags = _with_tags(Record(), call.fields.mapping("tags", str)).tags
     await _check_dead_letter_queue(call, name, given)
     while True:
@@ -102,27 +107,32 @@ async def get_queue_url(call: Call) -> Object:
 
 async def list_queues(call: Call) -> Object:
     """Return the URLs of up to 1,000 queues, sorted by name."""
+    prefix = (call.fields.optional("QueueNamePrefix", str) or "").encode("utf-8", "surrogatepass")
+    return await page_of(call, "QueueUrls", lambda after: _existing(call, prefix, after))
+
+
+async def page_of(call: Call, field: str, names_after: Callable[[bytes], _Pages]) -> Object:
+    """Return the answer to a listing of queues, whose URLs are in `field` unless there are none."""
     fields = call.fields
-    prefix = (fields.optional("QueueNamePrefix", str) or "").encode("utf-8", "surrogatepass")
     limit = fields.number("MaxResults", 1, _LISTED_MAX, _LISTED_MAX)
     token = fields.optional("NextToken", str) or ""
     if token and not _TOKEN(token):
-        raise invalid(f"NextToken must come from an earlier ListQueues, but it is {shown(token)}")
+        raise invalid(f"NextToken must come from an earlier listing, but it is {shown(token)}")
     names: list[bytes] = []
-    async with aclosing(_existing(call, prefix, bytes.fromhex(token))) as pages:
+    async with aclosing(names_after(bytes.fromhex(token))) as pages:
         async for page in pages:
             names += page
             if len(names) > limit:
                 break
     found: Object = {}
     if names:
-        found["QueueUrls"] = [call.url_of(as_text(name)) for name in names[:limit]]
+        found[field] = [call.url_of(as_text(name)) for name in names[:limit]]
     if len(names) > limit and fields.optional("MaxResults", int) is not None:
         found["NextToken"] = names[limit - 1].hex()
     return found
 
 
-async def _existing(call: Call, prefix: bytes, after: bytes) -> AsyncGenerator[list[bytes], None]:
+async def _existing(call: Call, prefix: bytes, after: bytes) -> _Pages:
     """Yield pages of the names that start with `prefix` and follow `after`."""
     if len(prefix) > TEXT_BYTES_MAX:
         return
@@ -141,6 +151,21 @@ async def _existing(call: Call, prefix: bytes, after: bytes) -> AsyncGenerator[l
 
 async def _exists(call: Call, name: bytes, ready: int) -> bool:
     return bool(ready) or await lookup(call.client, as_text(name)) is not None
+
+
+async def sources_of(call: Call, target: str, after: bytes) -> _Pages:
+    """Yield pages of the names after `after` whose RedrivePolicy names the target. They are all on
+    the target's shard."""
+    async def is_source(name: bytes) -> bool:
+        settings = Settings((await call.client.queue(as_text(name)).describe()).settings)
+        return bool(settings["delivery_limit"]) and settings["dead_letter"] == target
+
+    while True:
+        rows, after = await queues_page(call.client, after, _PAGE, b"", to_bytes(target))
+        found = await asyncio.gather(*[is_source(name) for name, _ in rows])
+        yield [name for (name, _), is_one in zip(rows, found, strict=True) if is_one]
+        if not after:
+            return
 
 
 async def get_queue_attributes(call: Call) -> Object:
@@ -172,7 +197,7 @@ async def set_queue_attributes(call: Call) -> Object:
     given = attributes.checked(name, call.fields.mapping("Attributes", str))
     if not given:
         raise missing("Attributes")
-    if FIFO in given and (given.pop(FIFO) == "true") != is_fifo(name):
+    if given.pop(FIFO, "true") != "true":
         raise SqsError("InvalidAttributeValue", f"{FIFO} cannot be changed: create another queue")
     await _check_dead_letter_queue(call, name, given)
     return await _update(call, lambda record: _with_attributes(record, given), given)
@@ -225,8 +250,13 @@ def _with_tags(record: Record, added: dict[str, str]) -> Record:
 
 
 async def purge_queue(call: Call) -> Object:
-    """Remove all messages, including those in flight."""
-    await call.client.queue((await _entry(call)).name).purge(leased=True)
+    """Remove all messages, including those in flight. A FIFO queue forgets its deduplication ids
+    too, because ids expire when their window is shortened."""
+    entry = await _entry(call)
+    await call.client.queue(entry.name).purge(leased=True)
+    if is_fifo(entry.name) and (entry.description.configured or entry.description.dedup_ids):
+        await call.client.execute([{"configure": entry.name, "settings": {"dedup_window": window}}
+                                   for window in (0, entry.settings["dedup_window"])])
     return {}
 
 

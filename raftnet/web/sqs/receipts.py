@@ -1,9 +1,16 @@
-"""DeleteMessage, ChangeMessageVisibility, and their batches. A receipt handle is ID:DELIVERY."""
+"""DeleteMessage, ChangeMessageVisibility, and their batches. A receipt handle is ID:DELIVERY.
+
+On a standard queue, a receipt works until its message is delivered again. Most receipts are on
+time, so the ordinary command is sent first, and a SETTLE only for those that it finds stale.
+"""
 
 from collections import defaultdict
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 
 from raftnet.client.aio.queue import AsyncQueue
+from raftnet.client.aio.receiving import settle
 from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.receipts import parse_receipt
 from raftnet.client.values.settings import Settings
@@ -13,9 +20,11 @@ from raftnet.web.sqs.call import Call
 from raftnet.web.sqs.errors import SqsError, invalid, shown
 from raftnet.web.sqs.fields import Fields, Object, batch_result
 from raftnet.wire.queueresults import Outcome
+from raftnet.wire.receives import Settle
 
 _Receipt = tuple[int, int]
 _Outcomes = dict[str, Object | SqsError]        # by the Id of the entry
+_Send = Callable[[list[_Receipt]], Awaitable[list[Outcome]]]
 _REASON = "ChangeMessageVisibility to 0"
 
 
@@ -48,13 +57,28 @@ async def _delete(call: Call, entries: dict[str, Fields]) -> _Outcomes:
             receipts[entry_id] = _read_receipt(entry)
         except SqsError as error:
             outcomes[entry_id] = error
-    found = await call.client.ack(list(receipts.values())) if receipts else []
-    for (entry_id, (message_id, _)), outcome in zip(receipts.items(), found, strict=True):
-        if outcome == Outcome.STALE and is_fifo(name) and await _remains(call, name, message_id):
+    stale = await _stale(call.client.ack, receipts)
+    if not is_fifo(name):
+        await _stale(_settler(call, name, None), stale)
+        return outcomes
+    for entry_id, (message_id, _) in stale.items():
+        if await _remains(call, name, message_id):
             outcomes[entry_id] = invalid(
                 "the ReceiptHandle has expired, so the message was not deleted: use a longer "
                 "VisibilityTimeout, or extend it with ChangeMessageVisibility")
     return outcomes
+
+
+async def _stale(send: _Send, receipts: dict[str, _Receipt]) -> dict[str, _Receipt]:
+    """Send a command for the receipts, if there are any, and return those that were stale."""
+    found = await send(list(receipts.values())) if receipts else []
+    return {entry_id: receipt for (entry_id, receipt), outcome
+            in zip(receipts.items(), found, strict=True) if outcome == Outcome.STALE}
+
+
+def _settler(call: Call, name: str, lease_ms: int | None) -> _Send:
+    reason = _REASON.encode() if lease_ms == 0 else b""
+    return lambda receipts: settle(call.client, Settle(to_bytes(name), receipts, lease_ms, reason))
 
 
 async def _remains(call: Call, name: str, message_id: int) -> bool:
@@ -73,7 +97,7 @@ async def _holds(queue: AsyncQueue, message_id: int) -> bool:
 
 
 async def _change(call: Call, entries: dict[str, Fields]) -> _Outcomes:
-    await call.queue()
+    name, _ = await call.queue()
     outcomes: _Outcomes = {entry_id: {} for entry_id in entries}
     by_timeout: dict[int, dict[str, _Receipt]] = defaultdict(dict)
     for entry_id, entry in entries.items():
@@ -83,14 +107,14 @@ async def _change(call: Call, entries: dict[str, Fields]) -> _Outcomes:
         except SqsError as error:
             outcomes[entry_id] = error
     for timeout_s, receipts in by_timeout.items():
-        some = list(receipts.values())
-        found = await (call.client.extend(some, timeout_s) if timeout_s
-                       else call.client.nack(some, 0.0, _REASON))
-        for entry_id, outcome in zip(receipts, found, strict=True):
-            if outcome == Outcome.STALE:
-                outcomes[entry_id] = SqsError(
-                    "MessageNotInflight", "the message was deleted, or its visibility timeout has "
-                    "ended: change the visibility before the timeout ends")
+        late = _settler(call, name, 1000 * timeout_s)
+        # A NACK would end the receipt, so it is only for an older cluster, or another queue's URL.
+        first, second = ((partial(call.client.extend, lease_s=timeout_s), late) if timeout_s
+                         else (late, partial(call.client.nack, delay_s=0.0, reason=_REASON)))
+        for entry_id in await _stale(second, await _stale(first, receipts)):
+            outcomes[entry_id] = invalid(
+                "the ReceiptHandle has expired, or its message was deleted: change the visibility "
+                "before the timeout ends")
     return outcomes
 
 

@@ -1,19 +1,26 @@
 """ReceiveMessage: a lease, whose messages go back to the queue if the answer does not arrive."""
 
+import asyncio
 import base64
+import time
 from collections.abc import Callable
+from itertools import pairwise, takewhile
 
+from raftnet.client.aio import receiving
+from raftnet.client.calls.receives import Received
+from raftnet.client.calls.topics import as_text
 from raftnet.client.core.clocks import clock
 from raftnet.client.values.checks import to_bytes
-from raftnet.client.values.receipts import AsyncLeasedMessage
+from raftnet.input.messageuuids import format_uuid
 from raftnet.report.jsonforms import printable
 from raftnet.web.sqs import contents
 from raftnet.web.sqs.attributes import VISIBILITY_S_MAX, WAIT_S_MAX, is_fifo
-from raftnet.web.sqs.call import Call
+from raftnet.web.sqs.call import ACCOUNT, Call
 from raftnet.web.sqs.fields import ENTRIES_MAX, Object
 from raftnet.web.sqs.repeats import Receive
 from raftnet.wire.envelope import Attribute, Contents, unwrap
-from raftnet.wire.queueresults import Outcome
+from raftnet.wire.queueresults import Outcome, Reason
+from raftnet.wire.receives import BATCH, LATE
 
 INVOCATION_S, ATTEMPT_S = 60.0, 300.0       # how long an answer is kept, by the kind of its id
 _WAIT_S_MAX = WAIT_S_MAX - 0.5              # a client may give up on a request after 20 s
@@ -36,23 +43,26 @@ async def receive_message(call: Call) -> Object:
     attempt_id = fields.identifier("ReceiveRequestAttemptId") if is_fifo(name) else ""
     shared_id = attempt_id or call.invocation_id
     receive = call.repeats.begin((call.key_id, name, shared_id) if shared_id else None)
-    leased: list[AsyncLeasedMessage] = []
+    leased: list[Received] = []
 
     async def told(arrived: bool) -> None:
         arrived = arrived and leased is receive.messages        # a retry may have leased others
         if unseen := call.repeats.end(receive, arrived, ATTEMPT_S if attempt_id else INVOCATION_S):
-            await call.service.acks.give_back(unseen)
+            await call.service.acks.give_back([each.message for each in unseen])
 
     try:
         async with receive.turn:
             if not await _renew(call, receive, lease_s):
-                receive.messages = await call.client.queue(name).lease(
-                    lease_s, count, max(0.0, began + wait_s - clock()),
-                    f"{_CONSUMER} {call.key_id.partition('.')[0]}".rstrip())
+                receive.messages = await receiving.receive(
+                    call.client, to_bytes(name), lease_s, count, max(0.0, began + wait_s - clock()),
+                    f"{_CONSUMER} {call.key_id.partition('.')[0]}".rstrip(),
+                    LATE | BATCH if is_fifo(name) else LATE)
                 receive.has_arrived = False
         leased = receive.messages
-        messages = [_message_object(message, system_names, is_requested)
-                    for message in leased[:count]]
+        messages = [_message_object(call, each, system_names, is_requested)
+                    for each in leased[:count]]
+        if messages and lease_s == _LEASE_S_MIN:
+            await asyncio.sleep(lease_s)        # the client's next call must find them visible
     except BaseException:
         await told(False)
         raise
@@ -67,15 +77,16 @@ async def _renew(call: Call, receive: Receive, lease_s: float) -> bool:
     """Restart the visibility timeout of an earlier attempt's messages. Returns whether any of them
     are still in flight."""
     if receive.messages:
-        outcomes = await call.client.extend(receive.messages, lease_s)
+        outcomes = await call.client.extend([each.message for each in receive.messages], lease_s)
         receive.messages[:] = [message for message, outcome
                                in zip(receive.messages, outcomes, strict=True)
                                if outcome != Outcome.STALE]
     return bool(receive.messages)
 
 
-def _message_object(message: AsyncLeasedMessage, system_names: set[str],
+def _message_object(call: Call, received: Received, system_names: set[str],
                     is_requested: Callable[[str], bool]) -> Object:
+    message, past, _ = received
     found = unwrap(message.data)
     attributes = {name: attribute for name, attribute in found.attributes.items()
                   if is_requested(name)}
@@ -83,10 +94,12 @@ def _message_object(message: AsyncLeasedMessage, system_names: set[str],
     if text is None:        # sent by another kind of client
         body = base64.b64encode(body)
         text, attributes = body.decode(), attributes | _IN_BASE64
-    result: Object = {"MessageId": str(message.id), "ReceiptHandle": message.receipt,
-                      "MD5OfBody": contents.md5(body), "Body": text}
+    sent_to = past and past.origin or to_bytes(message.queue)       # a dead letter keeps its id
+    result: Object = {"MessageId": format_uuid(sent_to, message.id),
+                      "ReceiptHandle": message.receipt, "MD5OfBody": contents.md5(body),
+                      "Body": text}
     if system_names and (system := {
-            name: value for name, value in _system_attributes(message, found).items()
+            name: value for name, value in _system_attributes(call, received, found).items()
             if value and (name in system_names or "All" in system_names)}):
         result["Attributes"] = system
     if attributes:
@@ -103,11 +116,24 @@ def _matcher(patterns: set[str]) -> Callable[[str], bool]:
     return lambda name: name in patterns or name.startswith(prefixes)
 
 
-def _system_attributes(message: AsyncLeasedMessage, found: Contents) -> dict[str, str]:
+def _system_attributes(call: Call, received: Received, found: Contents) -> dict[str, str]:
     """Return all system attributes. Those that the message does not have are empty."""
+    message, past, now_ms = received
+    origin, history = past or (b"", ())
+    # The earlier deliveries since the last redrive, the oldest first.
+    earlier = [event for event in takewhile(lambda event: event.reason != Reason.REDRIVEN,
+                                            reversed(history))
+               if event.taken_ms][::-1]
+    # A dead letter's count has started again, but SQS continues it.
+    counts = [*(event.deliveries for event in earlier), message.deliveries]
+    count = message.deliveries + sum(last for last, first in pairwise(counts) if first <= last)
+    sent_ms = round(1000 * message.sent) if message.sent else 0
+    first_ms = round(1000 * time.time()) - (now_ms - earlier[0].taken_ms if earlier else 0)
     attributes = {
-        "SentTimestamp": str(round(1000 * message.sent)) if message.sent else "",
-        "ApproximateReceiveCount": str(message.deliveries),
+        "SentTimestamp": str(sent_ms or ""), "SenderId": ACCOUNT,
+        "ApproximateReceiveCount": str(count),
+        "ApproximateFirstReceiveTimestamp": str(max(first_ms, sent_ms)),
+        "DeadLetterQueueSourceArn": call.arn_of(as_text(origin)) if origin else "",
         "MessageGroupId": printable(to_bytes(message.group or "")),
         contents.TRACE_HEADER: found.trace_header}
     if is_fifo(message.queue):

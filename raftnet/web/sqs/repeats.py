@@ -8,7 +8,7 @@ import asyncio
 from collections import OrderedDict
 from dataclasses import dataclass, field
 
-from raftnet.client.values.receipts import AsyncLeasedMessage
+from raftnet.client.calls.receives import Received
 from raftnet.web.http.limits import KIB, MIB
 
 BYTES_MAX = 32 * MIB
@@ -22,7 +22,7 @@ class Receive:
 
     key: Key | None             # None if the client sends no id
     turn: asyncio.Lock = field(default_factory=asyncio.Lock)
-    messages: list[AsyncLeasedMessage] = field(default_factory=list)
+    messages: list[Received] = field(default_factory=list)
     attempts: int = 0           # in flight
     has_arrived: bool = False   # an answer with these messages has reached the client's machine
 
@@ -46,7 +46,7 @@ class Repeats:
         receive.attempts += 1
         return receive
 
-    def end(self, receive: Receive, arrived: bool, keep_s: float) -> list[AsyncLeasedMessage]:
+    def end(self, receive: Receive, arrived: bool, keep_s: float) -> list[Received]:
         """End an attempt. Returns the messages to give back, which no client has received."""
         receive.attempts -= 1
         receive.has_arrived |= arrived
@@ -59,7 +59,7 @@ class Repeats:
         return [] if receive.has_arrived else receive.messages
 
     def _keep(self, key: Key, receive: Receive, keep_s: float) -> None:
-        size = sum(len(message.data) + _MESSAGE_BYTES for message in receive.messages)
+        size = sum(len(each.message.data) + _MESSAGE_BYTES for each in receive.messages)
         timer = asyncio.get_running_loop().call_later(keep_s, self._forget, key)
         self._kept[key] = receive, size, timer
         self._bytes += size

@@ -4,9 +4,11 @@ it, so a retry adds nothing."""
 import hashlib
 from typing import NamedTuple
 
+from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.statuses import is_too_old
 from raftnet.config import WireConfig
 from raftnet.errors import RefusedError
+from raftnet.input.messageuuids import format_uuid
 from raftnet.web.http.limits import MIB
 from raftnet.web.sqs import contents
 from raftnet.web.sqs.attributes import DELAY_S_MAX, is_fifo
@@ -34,7 +36,7 @@ class _Outgoing(NamedTuple):
 async def send_message(call: Call) -> Object:
     """Enqueue one message."""
     name, record = await call.queue()
-    message = _read_message(call.fields, name, record, call.invocation_id)
+    message = _read_message(call, call.fields, name, record, call.invocation_id)
     _check_size(message, record)
     (sent,) = await _send(call, name, record, [message])
     return sent
@@ -44,12 +46,15 @@ async def send_message_batch(call: Call) -> Object:
     """Enqueue the valid entries in one transaction, in order, and report the others."""
     entries = call.fields.entries()
     name, record = await call.queue()
+    for entry_id, entry in entries.items() if is_fifo(name) else ():
+        _check_fifo_entry(entry_id, entry, record)
     invocation, size = call.invocation_id, 0
     valid: dict[str, _Outgoing] = {}
     outcomes: dict[str, Object | SqsError] = {}
     for entry_id, entry in entries.items():
         try:
-            message = _read_message(entry, name, record, invocation and f"{invocation}/{entry_id}")
+            message = _read_message(call, entry, name, record,
+                                    invocation and f"{invocation}/{entry_id}")
             size += message.size
             _check_size(message, record)
             valid[entry_id] = message
@@ -64,10 +69,24 @@ async def send_message_batch(call: Call) -> Object:
     return batch_result(outcomes)
 
 
-def _read_message(fields: Fields, queue: str, record: Record, attempt_id: str) -> _Outgoing:
+def _check_fifo_entry(entry_id: str, entry: Fields, record: Record) -> None:
+    """Refuse the whole batch if an entry lacks an id, so that its group gets no gap."""
+    for name in ("MessageGroupId", "MessageDeduplicationId")[:1 if _is_by_content(record) else 2]:
+        if entry.optional(name, str) is None:
+            raise invalid(f"the entry {entry_id} has no {name}, so no message was sent: give one "
+                          "for each message of this FIFO queue")
+
+
+def _is_by_content(record: Record) -> bool:
+    return record.attributes.get("ContentBasedDeduplication") == "true"
+
+
+def _read_message(call: Call, fields: Fields, queue: str, record: Record,
+                  attempt_id: str) -> _Outgoing:
     """Check a message, except for its size. `attempt_id` is the same for its retries, or empty.
     Raises SqsError."""
-    body = contents.checked_text(fields.required("MessageBody", str), "MessageBody").encode()
+    body = contents.checked_text(fields.required("MessageBody", str), "MessageBody",
+                                 "InvalidMessageContents").encode()
     found = Contents(body, contents.read_attributes(fields),
                      fields.identifier("MessageDeduplicationId"),
                      contents.read_trace_header(fields))
@@ -84,7 +103,11 @@ def _read_message(fields: Fields, queue: str, record: Record, attempt_id: str) -
     else:       # with the digest, a client that reuses an id by mistake loses no other message
         dedup = attempt_id and f"{attempt_id}/{digests['MD5OfMessageBody'][:8]}"
     size = len(body) + contents.attributes_size(found.attributes)
-    return _Outgoing(wrap(found), delay_s, dedup, group, size, digests)
+    data = wrap(found._replace(
+        trace_header=found.trace_header or contents.trace_header_in(call.request.headers)))
+    if len(data) > _STORED_BYTES_MAX:       # a header that a proxy may have added must not cost it
+        data = wrap(found)
+    return _Outgoing(data, delay_s, dedup, group, size, digests)
 
 
 def _check_size(message: _Outgoing, record: Record) -> None:
@@ -102,7 +125,7 @@ def _fifo_dedup(message: Contents, group: str, record: Record) -> str:
         raise SqsError("MissingParameter", "a message of a FIFO queue requires a MessageGroupId")
     dedup = message.dedup_id
     if not dedup:
-        if record.attributes.get("ContentBasedDeduplication") != "true":
+        if not _is_by_content(record):
             raise invalid("a message of a FIFO queue requires a MessageDeduplicationId: give one, "
                           "or set the queue's attribute ContentBasedDeduplication to true")
         dedup = contents.content_id(message.body)
@@ -133,7 +156,7 @@ async def _send(call: Call, name: str, record: Record, messages: list[_Outgoing]
             raise
         # An older cluster has no groups. On a standard queue they only make delivery fairer.
         ids = await _enqueue(call, name, [message._replace(group="") for message in messages])
-    return [{"MessageId": str(number)} | message.digests
+    return [{"MessageId": format_uuid(to_bytes(name), number)} | message.digests
             | ({"SequenceNumber": contents.sequence_number(number)} if is_fifo(name) else {})
             for number, message in zip(ids, messages, strict=True)]
 

@@ -12,7 +12,8 @@ from functools import partial
 from typing import NamedTuple
 
 from raftnet.errors import MalformedError
-from raftnet.wire import commands, jobs, kvcommands, queuecommands, requests, tokens, transactions
+from raftnet.wire import (commands, jobs, kvcommands, queuecommands, receives, requests, tokens,
+                          transactions)
 from raftnet.wire.commands import Status
 from raftnet.wire.fields import decode_name
 from raftnet.wire.kvcommands import Condition, ConditionKind
@@ -131,6 +132,20 @@ def _lease(command: bytes, readable: bool = False) -> str:
     return (f"{describe_name(queue)} {count} for {describe_time(lease_ms, readable)}"
             + (f" wait {describe_time(wait_ms, readable)}" if wait_ms else "")
             + (f" by {describe_name(consumer)}" if consumer else ""))
+
+
+def _receive(command: bytes, readable: bool = False) -> str:
+    options = receives.decode_receive(command)[-1]
+    return (_lease(command[:-1], readable) + (" late" if options & receives.LATE else "")
+            + (" batch" if options & receives.BATCH else ""))
+
+
+def _settle(command: bytes, readable: bool = False) -> str:
+    queue, receipts, lease_ms, reason = receives.decode_settle(command)
+    action = ("ack" if lease_ms is None else
+              f"extend to {describe_time(lease_ms, readable)}" if lease_ms else "nack")
+    return (f"{describe_name(queue)} {_receipts(receipts)} {action}"
+            + (f" reason {describe_bytes(reason)}" if reason else ""))
 
 
 def _receipts(receipts: list[tuple[int, int]]) -> str:
@@ -366,13 +381,17 @@ _TEXTS = {
        if operation.name == "SIZES"},
     **{operation: _Texts(shard_texts.take_over, shard_texts.counter) for operation in Operation
        if operation.name == "TAKE_OVER"},
+    **{operation: _Texts(_receive, results.delivered_with) for operation in Operation
+       if operation.name == "RECEIVE"},
+    **{operation: _Texts(_settle, results.outcomes, {Status.STALE: results.outcomes})
+       for operation in Operation if operation.name == "SETTLE"},
 }
 # The functions above that have a readable form.
 _READABLE = {reader: partial(reader, readable=True) for reader in (
     _dequeue, _enqueue_with, _lease, _nack, _release, _extend, _configure, _purge_with,
     _redrive_with, _kv_put, _token_put, _list, results.delivered_with, results.description,
     results.description_with, results.lease_list, results.inspected, results.inspected_with,
-    _send, job_texts.schedule, job_texts.tick)}
+    _send, job_texts.schedule, job_texts.tick, _receive, _settle)}
 
 
 # --- batches

@@ -1,0 +1,78 @@
+"""Leases with options, and settling them (protocol.md, Leases with options). A cluster below state
+version 5 gets an ordinary lease instead, and has no late receipts."""
+
+from typing import Any, NamedTuple
+
+from raftnet.client.calls import dequeues, leases
+from raftnet.client.calls.state import CallerState
+from raftnet.client.calls.steps import Command, Steps
+from raftnet.client.values.checks import check_count, milliseconds
+from raftnet.client.values.receipts import LeasedMessage
+from raftnet.client.values.statuses import is_too_old
+from raftnet.client.values.times import Time, to_seconds
+from raftnet.errors import ErrorCode, RefusedError
+from raftnet.wire import queueresults, receives
+from raftnet.wire.queueresults import Outcome
+from raftnet.wire.receives import BATCH, LATE, Past, Settle
+
+_PAUSE_S = 0.2      # a RECEIVE does not wait while messages are ready that it may not take
+
+
+class Received(NamedTuple):
+    """A message from a lease with options."""
+
+    message: Any                        # a LeasedMessage, or an AsyncLeasedMessage
+    past: Past | None = None            # None without the option LATE, and on an older cluster
+    now_ms: int = 0                     # the cluster time of the lease, if there is a past
+
+
+def lease_batches(caller: CallerState, queue: bytes, lease_s: Time, count: int, wait_s: Time,
+                  consumer: str | None) -> Steps[list[LeasedMessage]]:
+    """Lease up to `count` messages, of which several may be of one group."""
+    found = yield from receive(caller, queue, lease_s, count, wait_s, consumer, BATCH)
+    return [each.message for each in found]
+
+
+def receive(caller: CallerState, queue: bytes, lease_s: Time, count: int, wait_s: Time,
+            consumer: str | None, options: int) -> Steps[list[Received]]:
+    """Lease up to `count` messages with these options."""
+    lease_s = to_seconds(lease_s, "lease_s")
+    lease_ms, name = milliseconds(lease_s, "lease_s"), leases.consumer_name(consumer)
+    read_messages = leases.reader(caller, queue, lease_s)
+
+    def encode(wait_ms: int, consumer_name: bytes = name) -> bytes:
+        return receives.encode_receive(queue, count, wait_ms, lease_ms, consumer_name, options)
+
+    def read(status: int, payload: bytes) -> list[Received]:
+        messages = read_messages(status, payload)
+        if not (messages and options & LATE):
+            return list(map(Received, messages))
+        now_ms, pasts = receives.decode_pasts(payload)
+        return [Received(*pair, now_ms) for pair in zip(messages, pasts, strict=True)]
+
+    check_count(count)
+    try:
+        return (yield from dequeues.take(encode, encode(0, b"" if consumer is None else name), read,
+                                         count, wait_s, pause_s=_PAUSE_S))
+    except RefusedError as error:
+        if not _may_be_too_old(error):
+            raise
+    return list(map(Received, (yield from leases.lease(caller, queue, lease_s, count, wait_s,
+                                                       consumer))))
+
+
+def settle(command: Settle) -> Steps[list[Outcome]]:
+    """Return the outcome for each receipt. On an older cluster, all are STALE."""
+    try:
+        found = yield Command(receives.encode_settle(command),
+                              lambda _, payload: queueresults.decode_outcomes_result(payload))
+    except RefusedError as error:
+        if not _may_be_too_old(error):
+            raise
+        return [Outcome.STALE] * len(command.receipts)
+    return list(map(Outcome, found))
+
+
+def _may_be_too_old(error: RefusedError) -> bool:
+    """An older leader forbids a token all operations that it does not know."""
+    return is_too_old(error) or error.code == ErrorCode.FORBIDDEN
