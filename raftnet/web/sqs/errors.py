@@ -19,9 +19,6 @@ _QUERY_CODES = {
     **{code: f"AWS.SimpleQueueService.{code}" for code in (
         "BatchEntryIdsNotDistinct", "BatchRequestTooLong", "EmptyBatchRequest",
         "InvalidBatchEntryId", "TooManyEntriesInBatchRequest", "UnsupportedOperation")}}
-# Names in the JSON protocol, if they differ from the code.
-_TYPES = {"InvalidParameterValue": "InvalidParameterValueException",
-          "MissingParameter": "MissingRequiredParameterException"}
 _STATUSES = {
     "ResourceNotFoundException": 404,
     "AccessDenied": 403, "InvalidClientTokenId": 403, "InvalidSecurity": 403,
@@ -45,8 +42,7 @@ class SqsError(Problem):
     def response(self) -> Response:
         """Return the error in the JSON protocol."""
         fault = "Sender" if self.status < 500 else "Receiver"
-        body = json.dumps({"__type": f"com.amazonaws.sqs#{_TYPES.get(self.code, self.code)}",
-                           "message": str(self)})
+        body = json.dumps({"__type": f"com.amazonaws.sqs#{self.code}", "message": str(self)})
         return Response(self.status.value, body.encode(), {
             "Content-Type": CONTENT_TYPE, "x-amzn-query-error": f"{self.query_code};{fault}"})
 
