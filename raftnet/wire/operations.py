@@ -46,7 +46,7 @@ class Per(Enum):
 
 
 class Cost(NamedTuple):
-    """The work of a command. RECEIPT, READY and HELD need weights, on machine/cost.py's scale."""
+    """The work of a command. RECEIPT, READY, RECEIVED and HELD need weights (machine/cost.py)."""
 
     per: Per
     weight: int = 0

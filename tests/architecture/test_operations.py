@@ -132,7 +132,7 @@ class CompletenessTest(unittest.TestCase):
         for row in ROWS:
             with self.subTest(Operation(row.number).name):
                 self.assertLessEqual(row.since, STATE_VERSION)
-                by_count = row.cost.per in (Per.READY, Per.HELD)
+                by_count = row.cost.per in (Per.READY, Per.RECEIVED, Per.HELD)
                 self.assertEqual(row.cost.weight > 0, by_count or row.cost.per is Per.RECEIPT)
                 self.assertEqual(row.cost.special_weight > 0, by_count)
                 self.assertLessEqual(row.leases, row.takes)

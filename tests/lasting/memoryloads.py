@@ -21,6 +21,7 @@ from raftnet.wire import (
     messagecommands,
     queuecommands,
     queueresults,
+    receives,
     schedules,
     tokens,
     topics,
@@ -283,6 +284,22 @@ def leases_that_expire(run):
 def retries(run):
     yield from fail_all(run, lambda receipts, reason: queuecommands.encode_nack(receipts, HOUR_MS,
                                                                                 reason))
+
+
+@load(Op.RECEIVE, Op.SETTLE)
+def leases_that_resume(run):
+    """Every message is returned, and then leased again with its late receipt."""
+    backlog(run)
+    command = receives.encode_receive(JOBS, 1_000, 0, HOUR_MS, bytes(99), receives.LATE)
+    while True:
+        status, payload = run.do(command)[0]
+        if status == Status.OK:
+            receipts = [each[:2] for each in queueresults.decode_lease_with_result(payload)[1]]
+            run.do(*[receives.encode_settle(receives.Settle(JOBS, receipts, lease_ms, bytes(250)))
+                     for lease_ms in (0, HOUR_MS)])
+        else:
+            time.sleep(_IDLE_S)
+        yield
 
 
 @load(Op.NACK, Op.PROMOTE)

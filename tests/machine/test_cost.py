@@ -15,6 +15,7 @@ from raftnet.wire import (
     listings,
     messagecommands,
     queuecommands,
+    receives,
     requests,
     topics,
     transactions,
@@ -213,6 +214,21 @@ class TestCount(WorkCase):
             self.machine.executor.leases.by_delivery.items()]))
         self.assert_counted(commands.encode_dequeue(b"g", 150))
         self.assert_counted(queuecommands.encode_purge(b"g", 100))
+
+    def test_leases_with_options(self) -> None:
+        self.apply(body_of(
+            queuecommands.encode_configure(b"g", {queuecommands.Setting.DELIVERY_LIMIT: 2}),
+            jobs.encode_send(jobs.Send(b"g", [b"m"] * 200, group=b"g"))))
+        for name in (b"q", b"g", b"g"):
+            self.assert_counted(receives.encode_receive(name, 200, 0, 10**6, b"", 3))
+            receipts = [(lease.message.id, delivery) for delivery, lease in
+                        self.machine.executor.leases.by_delivery.items() if lease.queue == name]
+            for lease_ms in (0, 10**6, 0):
+                self.assert_counted(receives.encode_settle(
+                    receives.Settle(name, receipts[:200], lease_ms)))
+        self.assert_counted(receives.encode_receive(b"g", 1, 0, 10**6, b"", 3))     # dead letters
+        self.assert_counted(receives.encode_receive(b"g.dead", 1, 0, 10**6, b"", 3))
+        self.assert_counted(receives.encode_receive(b"g.dead", 1, 0, 10**6, b"", 3))    # skips
 
     def test_single_messages(self) -> None:
         first = self.machine.executor.next_message_id

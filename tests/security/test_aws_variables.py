@@ -25,7 +25,8 @@ class AwsVariablesTest(unittest.TestCase):
 
     def variables(self, endpoint):
         return {"AWS_ENDPOINT_URL": endpoint, "AWS_ACCESS_KEY_ID": "shop.0000000000000007",
-                "AWS_SECRET_ACCESS_KEY": self.secret_key, "AWS_DEFAULT_REGION": "local"}
+                "AWS_SECRET_ACCESS_KEY": self.secret_key, "AWS_DEFAULT_REGION": "local",
+                "AWS_REGION": "local"}
 
     def test_a_shell_reads_the_lines_as_an_env_file_does(self):
         for endpoint in ("http://localhost:8080", "https://[::1]:65535/", "https://q_1.test/a-b/c"):

@@ -8,6 +8,7 @@ from raftnet.wire import (
     listings,
     messagecommands,
     queuecommands,
+    receives,
     requests,
     schedules,
     tokens,
@@ -62,6 +63,8 @@ def samples(name, receipt, second=None):
         messagecommands.encode_cancel_messages(name, [receipt[0] + 1]),
         messagecommands.encode_promote(name, [receipt[0] + 1]),
         listings.encode_list_messages(listings.Query(name)), listings.encode_waiters(name, 5),
+        receives.encode_receive(name, 1, 0, HOUR_MS, b"", receives.LATE),
+        receives.encode_settle(receives.Settle(name, [receipt], None)),
         *SHARD_COMMANDS.values()]
     return {Operation(command[4]): command for command in found + list(map(newest_form, found))}
 

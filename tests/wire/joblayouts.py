@@ -1,6 +1,6 @@
 """The program's readers and writers for the layouts of groups, results, topics and schedules."""
 
-from raftnet.wire import jobs, pages, schedules, throttle, topics
+from raftnet.wire import jobs, pages, receives, schedules, throttle, topics
 from tests.wire.document import DOCUMENT, fill
 from tests.wire.layoutkinds import of_command, of_tuple
 from tests.wire.newerlayouts import RECEIPT, RECEIPT_VALUES
@@ -19,6 +19,13 @@ JOB_LAYOUTS = {
     ("ACK_WITH",): of_command(
         jobs.decode_ack_with, jobs.encode_ack_with, "receipts result failed", ("length", "count"),
         length=2, result=b"42", count=1, receipts=(RECEIPT, tuple(RECEIPT_VALUES.values()))),
+    ("RECEIVE",): of_command(receives.decode_receive, receives.encode_receive,
+                             "queue count wait_ms lease_ms consumer options", options=3),
+    ("SETTLE",): of_command(
+        lambda data: (*(settle := receives.decode_settle(data)), settle.lease_ms is None),
+        lambda *settle: receives.encode_settle(receives.Settle(*settle[:-1])),
+        "queue receipts lease_ms reason acknowledges", ("count",), acknowledges=0, count=1,
+        receipts=(RECEIPT, [tuple(RECEIPT_VALUES.values())])),
     ("SUBSCRIBE",): of_command(topics.decode_subscribe, topics.encode_subscribe,
                                "queue topic subscribed"),
     ("SUBSCRIPTIONS",): of_command(topics.decode_subscriptions, topics.encode_subscriptions,

@@ -111,7 +111,8 @@ def _leased_values(machine: Machine) -> tuple:
 
 def _wait_lease_values(machine: Machine) -> tuple:
     (wait,) = machine.executor.waits.pending.values()
-    return wait.session, wait.first_sequence, wait.lease_ms, wait.consumer, wait.tells_sent
+    return wait.session, wait.first_sequence, wait.lease_ms, wait.consumer, (
+        wait.tells_sent + 2 * wait.options)
 
 
 def _sent_values(machine: Machine) -> tuple:
@@ -163,12 +164,12 @@ ITEM_LAYOUTS = {
         priority=3, count=2, ids=[5, 6], lengths=[1, 2], messages=(b"abb", [b"a", b"bb"])),
     ("Message in the state",): of_item(
         SectionNumber.MESSAGES, "queue where place id priority deliveries expires_ms until_ms "
-        "delivery taken_ms consumer origin history message sent_ms tagged tags", _leased_values,
-        ("events", "length"), tagged=1, tags=fill(DOCUMENT.layouts()["Tags"], {})[0],
+        "delivery taken_ms consumer origin history message sent_ms flags rest", _leased_values,
+        ("events", "length"), flags=1, rest=fill(DOCUMENT.layouts()["Tags"], {})[0],
         where=1, place=9_000, id=8_000, priority=3, until_ms=7_000, taken_ms=6_000, events=1,
         history=(_EVENT, (tuple(_EVENT_VALUES.values()),)), length=2, message=b"mm"),
     ("Waiting lease",): of_item(SectionNumber.WAIT_LEASES, "session sequence lease_ms consumer "
-                                "tells_sent", _wait_lease_values),
+                                "form", _wait_lease_values, form=7),
     ("Deduplication id",): of_item(SectionNumber.DEDUP, "queue expires_ms id dedup_id",
                                    _dedup_values),
     ("Deduplication period",): of_item(SectionNumber.DEDUP_PERIODS, "queue end_id expires_ms",

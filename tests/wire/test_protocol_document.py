@@ -33,8 +33,8 @@ from raftnet.raft.membership import QuorumRule, decode_membership, quorum
 from raftnet.storage import metafile, records, snapshot
 from raftnet.wire import (address, auth, commands, durations, frames, jobs, joining, kvcommands,
                           listings, messagecommands, moves, pages, queuecommands, queueresults,
-                          requests, schedules, snapshots, statistics, tokens, topics, transactions,
-                          watches)
+                          receives, requests, schedules, snapshots, statistics, tokens, topics,
+                          transactions, watches)
 from raftnet.wire.commands import Status
 from raftnet.wire.frames import FrameReader, Kind
 from raftnet.wire.operations import STATE_VERSION, Operation
@@ -330,6 +330,8 @@ class TablesTest(unittest.TestCase):
             Operation.CANCEL_MESSAGES: messagecommands.encode_cancel_messages(b"q", [1]),
             Operation.PROMOTE: messagecommands.encode_promote(b"q", [1]),
             Operation.LIST_MESSAGES: listings.encode_list_messages(listings.Query(b"q")),
+            Operation.RECEIVE: receives.encode_receive(b"q", 1, 0, 1, b"", receives.LATE),
+            Operation.SETTLE: receives.encode_settle(receives.Settle(b"q", [(1, 1)], None)),
             Operation.WAITERS: listings.encode_waiters(b"q", 1),
             Operation.TICK: schedules.encode_tick(schedules.Tick(b"q", b"s", 1, 0, 1, 0)),
             Operation.THROTTLE: encode_throttle(Allowance()),

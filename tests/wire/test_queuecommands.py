@@ -7,7 +7,7 @@ import unittest
 
 from raftnet.errors import MalformedError
 from raftnet.wire import (commands, jobs, kvcommands, listings, messagecommands, moves, pages,
-                          queuecommands, queueresults, schedules, shards, tokens, topics,
+                          queuecommands, queueresults, receives, schedules, shards, tokens, topics,
                           transactions)
 from raftnet.wire.kvcommands import NO_CONDITION, Condition, ConditionKind, KvItem
 from raftnet.wire.operations import OPERATION_SINCE, Operation
@@ -36,6 +36,10 @@ POSITION = listings.Position(listings.State.BEHIND, U64, U64, LONGEST)
 QUERY = listings.Query(LONGEST, 5, U64, LONGEST, POSITION, 7, 1, 9)
 # (encoded with its length, decoder, what it must give)
 COMMANDS = [
+    (receives.encode_receive(LONGEST, 2, 3, U64, b"me", 3), receives.decode_receive,
+     (LONGEST, 2, 3, U64, b"me", 3)),
+    *[(receives.encode_settle(settle), receives.decode_settle, settle) for settle in (
+        receives.Settle(b"q", RECEIPTS, lease_ms, LONGEST) for lease_ms in (None, 0, U64))],
     (messagecommands.encode_cancel_messages(b"q", [U64, 1]), messagecommands.decode_ids,
      (b"q", (U64, 1))),
     (messagecommands.encode_promote(LONGEST, [1]), messagecommands.decode_ids, (LONGEST, (1,))),

@@ -203,6 +203,9 @@ class _Story:
                     self._at = self._at._replace(where=IS_READY, until_ms=0)
             elif self._at.where == IS_LEASED and touch.delivery == self._at.delivery:
                 self._end_or_extend(touch)
+            elif touch.may_be_late and self._is_resumed(touch):
+                self._at = self._at._replace(where=IS_LEASED, delivery=touch.delivery)
+                self._end_or_extend(touch)
         while self._told and self._at is not None:
             self._by_history(self._told.pop(0))
         self._compare()
@@ -229,6 +232,13 @@ class _Story:
                                consumer=consumer, until_ms=deadline_ms or 0)
         until = "" if deadline_ms is None else f" until {deadline_ms} ms"
         self._say(LEASED, queue, f"{delivery(self._at)}{until} {touch.who}", touch.place)
+
+    def _is_resumed(self, touch: Touch) -> bool:
+        """Return whether a late receipt took effect now. Its reply may be repeated for a retry."""
+        ended = any(each.delivery == touch.delivery for each in self._found)
+        return self._at.where == IS_READY and (
+            touch.event == ACKED or ended
+            or self._after is not None and self._after.delivery == touch.delivery)
 
     def _become_ready(self, touch: Touch) -> None:
         """What must have happened before somebody could take it."""
@@ -344,6 +354,8 @@ class _Story:
                 self._say(LEASED, after.queue, f"{delivery(after)} until {after.until_ms} ms")
         elif at.where == IS_LEASED:
             self._expire()
+        elif at.queue and at.queue != after.queue:      # by a RECEIVE, which adds no event
+            self._move(DEAD, "deliveries are at their limit")
         elif at.where in (IS_DELAYED, IS_BEHIND) and after.where == IS_READY:
             self._end_wait()
         elif at.where != IS_BEHIND and after.where == IS_BEHIND:

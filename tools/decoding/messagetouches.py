@@ -13,8 +13,8 @@ from typing import NamedTuple
 from raftnet.errors import MalformedError
 from raftnet.machine.machine import Applied
 from raftnet.raft.entry import Entry
-from raftnet.wire import (commands, jobs, messagecommands, queuecommands, queueresults, requests,
-                          transactions)
+from raftnet.wire import (commands, jobs, messagecommands, queuecommands, queueresults, receives,
+                          requests, transactions)
 from raftnet.wire.commands import Status
 from raftnet.wire.operations import Operation
 from raftnet.wire.queueresults import Outcome
@@ -45,6 +45,7 @@ class Touch(NamedTuple):
     group: bytes = b""          # of CAME
     keep_ms: int = 0            # of CAME
     leased: bool = False        # PURGED, those under a lease too
+    may_be_late: bool = False   # ACKED or EXTENDED by a SETTLE, which may resume a lease
 
 
 def touches(entry: Entry, applied: Applied, message_id: int) -> list[Touch]:
@@ -177,6 +178,10 @@ def _of_lease(piece: bytes, payload: bytes, message_id: int) -> Iterator[Touch]:
         yield touch._replace(span_ms=lease_ms, text=consumer)
 
 
+def _of_receive(piece: bytes, payload: bytes, message_id: int) -> Iterator[Touch]:
+    yield from _of_lease(piece[:-1], payload, message_id)       # without its options
+
+
 def _of_receipts(touch: Touch, receipts: list[tuple[int, int]], payload: bytes,
                  message_id: int) -> Iterator[Touch]:
     for (number, delivery), outcome in zip(receipts,
@@ -214,6 +219,14 @@ def _of_reject(piece: bytes, payload: bytes, message_id: int) -> Iterator[Touch]
 def _of_extend(piece: bytes, payload: bytes, message_id: int) -> Iterator[Touch]:
     lease_ms, receipts = queuecommands.decode_extend(piece)
     yield from _of_receipts(Touch(EXTENDED, span_ms=lease_ms), receipts, payload, message_id)
+
+
+def _of_settle(piece: bytes, payload: bytes, message_id: int) -> Iterator[Touch]:
+    _, receipts, lease_ms, reason = receives.decode_settle(piece)
+    touch = (Touch(ACKED, may_be_late=True) if lease_ms is None else
+             Touch(EXTENDED, span_ms=lease_ms, may_be_late=True) if lease_ms else
+             Touch(NACKED, text=reason))
+    yield from _of_receipts(touch, receipts, payload, message_id)
 
 
 def _of_ids(piece: bytes, payload: bytes, message_id: int) -> Iterator[Touch]:
@@ -265,4 +278,5 @@ _TOUCHES = {
     Operation.PURGE_WITH: _of_purge_with, Operation.REDRIVE_WITH: _of_redrive_with,
     Operation.REDRIVE: _of_redrive, Operation.EXECUTE: _of_execute,
     Operation.TRANSACT: _of_transact, Operation.SEND: _of_send, Operation.ACK_WITH: _of_ack_with,
-    Operation.CANCEL_MESSAGES: _of_ids, Operation.PROMOTE: _of_ids}
+    Operation.CANCEL_MESSAGES: _of_ids, Operation.PROMOTE: _of_ids,
+    Operation.RECEIVE: _of_receive, Operation.SETTLE: _of_settle}

@@ -43,7 +43,6 @@ _EXPIRING = struct.Struct(">QQBIQ27sI")
 _ZEROS = bytes(27)
 _U32 = struct.Struct(">I")
 _SENT = _KEEP = struct.Struct(">Q")
-_FLAGS = struct.Struct(">B")
 _TAGGED, _MARKED = 1, 2     # the flags that say what follows
 _MARKS = struct.Struct(">QQ")       # Message.receipt, Message.turn
 SENT_SINCE = 3          # the version of the replicated state
@@ -94,7 +93,7 @@ def message_items(machine: MachineState, bodies: BodyWriter) -> Iterator[bytes]:
 
 
 def _marked(message: Message) -> bytes:
-    return (_FLAGS.pack(_MARKED + _TAGGED * bool(message.tags)) + message.tags
+    return (bytes((_MARKED + _TAGGED * bool(message.tags),)) + message.tags
             + _MARKS.pack(message.receipt, message.turn))
 
 
@@ -173,14 +172,9 @@ class MessageLoader:
                 self._sent_ms = sent_ms
             if sent_ms > self._machine.time_ms:
                 raise MalformedError("invalid snapshot: a message's enqueue time is in the future")
-        tags, flags = b"", 0
+        tags, marks = b"", ()
         if self._has_tags:
-            (flags,) = take(_FLAGS, piece, offset)
-            offset += _FLAGS.size
-            if flags > self._flags_max:
-                raise MalformedError("invalid snapshot: a message has invalid flags")
-            if flags & _TAGGED:
-                tags, offset = self._take_tags(piece, offset)
+            tags, marks, offset = self._take_flagged(piece, offset)
         if name != self._name:
             self._begin(name)
         if not (1 <= message_id <= place < self._executor.next_message_id
@@ -192,10 +186,9 @@ class MessageLoader:
             self._times = expires_ms, until_ms, taken_ms
         expires_ms, until_ms, taken_ms = self._times
         message = Message(place, place if place == message_id else message_id, body, priority,
-                          deliveries, expires_ms, origin, events, self._sent_ms, ready_ms, tags)
-        if flags & _MARKED:
-            message.receipt, message.turn = take(_MARKS, piece, offset)
-            offset += _MARKS.size
+                          deliveries, expires_ms, origin, events, self._sent_ms, ready_ms, tags,
+                          *marks)
+        if marks:
             self._check_marks(message, where, delivery)
         if (where == _DELAYED and delivery == 1 and was_delivered(message)
                 and self._machine.state_version >= WAITING_SINCE):
@@ -318,6 +311,16 @@ class MessageLoader:
         """Return whether the queue may have given a lease with this number."""
         counter = delivery if delivery <= COUNTER_MASK else delivery - first_delivery(self._name)
         return 1 <= counter < self._executor.leases.next_delivery
+
+    def _take_flagged(self, piece: bytes, offset: int) -> tuple[bytes, tuple[int, ...], int]:
+        """Return the tags and the marks that end an item, and the offset after them."""
+        flags = piece[offset] if offset < len(piece) else -1
+        if not 0 <= flags <= self._flags_max:
+            raise MalformedError("invalid snapshot: a message has invalid flags")
+        tags, offset = self._take_tags(piece, offset + 1) if flags & _TAGGED else (b"", offset + 1)
+        if flags & _MARKED:
+            return tags, take(_MARKS, piece, offset), offset + _MARKS.size
+        return tags, (), offset
 
     def _take_tags(self, piece: bytes, offset: int) -> tuple[bytes, int]:
         """Return a group and a keep time as `Message.tags`, and the offset after them."""

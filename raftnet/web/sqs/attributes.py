@@ -71,13 +71,20 @@ def read_redrive(policy: str) -> tuple[str, int]:
 # --- settings, by the names that `configure` takes
 
 
-def settings_of(attributes: dict[str, str]) -> dict[str, Any]:
+def is_setting(queue: str, name: str, value: str) -> bool:
+    """Return whether a checked attribute is stored as settings. AWS lets a queue be its own
+    dead-letter queue, which has the effect of none, so that policy is stored like a text."""
+    return name == RETENTION or name == REDRIVE and read_redrive(value)[0] != queue
+
+
+def settings_of(queue: str, attributes: dict[str, str]) -> dict[str, Any]:
     """Return the settings that checked attributes stand for."""
     settings: dict[str, Any] = {}
     if RETENTION in attributes:
         settings |= {"ttl": int(attributes[RETENTION]), "expired": "drop"}
     if REDRIVE in attributes:
-        settings["dead_letter"], settings["delivery_limit"] = read_redrive(attributes[REDRIVE])
+        policy = attributes[REDRIVE] if is_setting(queue, REDRIVE, attributes[REDRIVE]) else ""
+        settings["dead_letter"], settings["delivery_limit"] = read_redrive(policy)
     return settings
 
 
@@ -88,7 +95,7 @@ def initial_settings(queue: str, present: Settings, has_other_clients: bool) -> 
     if has_other_clients:
         return wanted
     if not present["ttl"]:
-        wanted |= settings_of({RETENTION: DEFAULTS[RETENTION]})
+        wanted |= settings_of(queue, {RETENTION: DEFAULTS[RETENTION]})
     if not present["dead_letter"] and present["delivery_limit"] == _NATIVE["delivery_limit"]:
         wanted["delivery_limit"] = 0
     return wanted if is_fifo(queue) else wanted | fair_settings(present)

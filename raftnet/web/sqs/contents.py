@@ -5,6 +5,7 @@ import hashlib
 import re
 from collections.abc import Mapping
 from decimal import Decimal
+from urllib.parse import quote, unquote
 
 from raftnet.web.sqs.errors import SqsError, invalid, shown
 from raftnet.web.sqs.fields import Fields, Object
@@ -13,8 +14,9 @@ from raftnet.wire.envelope import ATTRIBUTES_MAX, Attribute, encode_attributes
 TRACE_HEADER = "AWSTraceHeader"
 _TRACE_HEADER_LENGTH_MAX = 8 * 1024     # it does not count towards the size of its message
 _FORBIDDEN = re.compile("[\0-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]").search
-_NAME = re.compile(r"(?=.{1,256}\Z)(?!aws\.|amazon\.)[\w-]+(\.[\w-]+)*",
-                   re.ASCII | re.IGNORECASE).fullmatch
+# SDKs agree on the order of names, which their digests depend on, only below U+D800.
+_NAME = re.compile(r"(?=[\0-\ud7ff]{1,256}\Z)(?!aws\.|amazon\.)[\w-]+(\.[\w-]+)*",
+                   re.IGNORECASE).fullmatch
 _TYPE = re.compile(r"(?=.{1,256}\Z)(String|Number|Binary)(\..+)?").fullmatch
 _NUMBER = re.compile(r"(?=.{1,256}\Z)[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([eE][+-]?[0-9]{1,4})?"
                      ).fullmatch
@@ -45,10 +47,21 @@ def read_attributes(message: Fields) -> dict[str, Attribute]:
         raise invalid(f"a message can have at most {ATTRIBUTES_MAX} attributes, not {len(given)}")
     for name in given:
         if not _NAME(name):
-            raise invalid(f"the attribute name {shown(name)} must have 1 to 256 ASCII letters, "
+            raise invalid(f"the attribute name {shown(name)} must have 1 to 256 letters, "
                           "digits, hyphens, underscores and single inner dots, and must not start "
                           "with AWS. or Amazon.")
     return {name: _read_attribute(name, Fields(value)) for name, value in given.items()}
+
+
+def as_stored(attributes: Mapping[str, Attribute]) -> dict[str, Attribute]:
+    """Return the attributes with percent-encoded names, because an envelope has only ASCII ones."""
+    return {quote(name): attribute for name, attribute in attributes.items()}
+
+
+def as_sent(attributes: Mapping[str, Attribute]) -> dict[str, Attribute]:
+    """Return the attributes of an envelope with the names that they were sent with."""
+    return {sent if "%" in name and _NAME(sent := unquote(name)) else name: attribute
+            for name, attribute in attributes.items()}
 
 
 def read_trace_header(message: Fields) -> str:
@@ -115,7 +128,7 @@ def attribute_object(attribute: Attribute) -> Object:
 
 def attributes_size(attributes: Mapping[str, Attribute]) -> int:
     """Return the bytes that attributes count towards the size of their message."""
-    return sum(len(name) + len(data_type.encode())
+    return sum(len(name.encode()) + len(data_type.encode())
                + len(value.encode() if isinstance(value, str) else value)
                for name, (data_type, value) in attributes.items())
 

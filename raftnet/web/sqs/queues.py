@@ -14,7 +14,7 @@ from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.settings import Settings
 from raftnet.errors import StateRefusedError
 from raftnet.web.sqs import attributes
-from raftnet.web.sqs.attributes import FIFO, REDRIVE, RETENTION, is_fifo
+from raftnet.web.sqs.attributes import FIFO, REDRIVE, is_fifo
 from raftnet.web.sqs.call import Call, is_name
 from raftnet.web.sqs.catalog import Entry, Record, lookup, not_found, read_entry
 from raftnet.web.sqs.errors import SqsError, invalid, shown
@@ -54,13 +54,13 @@ async def create_queue(call: Call) -> Object:
             break
         is_shared = await _has_other_clients(call, entry)
         settings = attributes.initial_settings(name, entry.settings, is_shared)
-        record = _with_tags(_with_attributes(_record_of(entry), given), tags)
+        record = _with_tags(_with_attributes(name, _record_of(entry), given), tags)
         if not is_shared and "group_limit" not in entry.settings:
             record = replace(record, needs_group_limit=True)
         if is_fifo(name) and not entry.exists and entry.description.dedup_ids:
             record = replace(record, dedup_prefix=secrets.token_hex(4))
         if await call.catalog.store(call.client, entry, record,
-                                    settings | attributes.settings_of(given)):
+                                    settings | attributes.settings_of(name, given)):
             break
     return {"QueueUrl": call.url_of(name)}
 
@@ -77,7 +77,7 @@ async def _has_other_clients(call: Call, entry: Entry) -> bool:
 
 def _check_same(call: Call, entry: Entry, given: dict[str, str]) -> None:
     present = _attributes_of(call, entry)
-    as_reported = attributes.attributes_of(attributes.settings_of(given), call.arn_of)
+    as_reported = attributes.attributes_of(attributes.settings_of(entry.name, given), call.arn_of)
     for name, value in (given | as_reported).items():
         if not attributes.is_same(name, value, present.get(name, "")):
             raise SqsError("QueueNameExists", f"the queue {shown(entry.name)} already exists with "
@@ -87,10 +87,10 @@ def _check_same(call: Call, entry: Entry, given: dict[str, str]) -> None:
 
 async def _check_dead_letter_queue(call: Call, name: str, given: dict[str, str]) -> None:
     target, _ = attributes.read_redrive(given.get(REDRIVE, ""))
-    if not target:
+    if target in ("", name):
         return
-    if target == name or is_fifo(target) != is_fifo(name):
-        raise invalid(f"the dead-letter queue in {REDRIVE} must be another queue of the same type "
+    if is_fifo(target) != is_fifo(name):
+        raise invalid(f"the dead-letter queue in {REDRIVE} must be a queue of the same type "
                       f"(FIFO or standard), not {shown(target)}")
     if not is_name(target) or await lookup(call.client, call.allowed(target)) is None:
         raise invalid(f"the dead-letter queue {shown(target)} in {REDRIVE} does not exist: create "
@@ -200,12 +200,12 @@ async def set_queue_attributes(call: Call) -> Object:
     if given.pop(FIFO, "true") != "true":
         raise SqsError("InvalidAttributeValue", f"{FIFO} cannot be changed: create another queue")
     await _check_dead_letter_queue(call, name, given)
-    return await _update(call, lambda record: _with_attributes(record, given), given)
+    return await _update(call, lambda record: _with_attributes(name, record, given), given)
 
 
-def _with_attributes(record: Record, given: dict[str, str]) -> Record:
+def _with_attributes(queue: str, record: Record, given: dict[str, str]) -> Record:
     stored = {name: value for name, value in (record.attributes | given).items()
-              if value and name not in (RETENTION, REDRIVE)}
+              if value and not attributes.is_setting(queue, name, value)}
     return replace(record, attributes=stored, modified=int(time.time()))
 
 
@@ -313,5 +313,5 @@ async def _update(call: Call, change: Callable[[Record], Record], given: dict[st
     while True:
         entry = await _entry(call)
         if await call.catalog.store(call.client, entry, change(_record_of(entry)),
-                                    attributes.settings_of(given)):
+                                    attributes.settings_of(entry.name, given)):
             return {}

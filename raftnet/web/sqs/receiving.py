@@ -88,7 +88,7 @@ def _message_object(call: Call, received: Received, system_names: set[str],
                     is_requested: Callable[[str], bool]) -> Object:
     message, past, _ = received
     found = unwrap(message.data)
-    attributes = {name: attribute for name, attribute in found.attributes.items()
+    attributes = {name: attribute for name, attribute in contents.as_sent(found.attributes).items()
                   if is_requested(name)}
     body, text = found.body, contents.as_text(found.body)
     if text is None:        # sent by another kind of client

@@ -103,9 +103,10 @@ def _read_message(call: Call, fields: Fields, queue: str, record: Record,
     else:       # with the digest, a client that reuses an id by mistake loses no other message
         dedup = attempt_id and f"{attempt_id}/{digests['MD5OfMessageBody'][:8]}"
     size = len(body) + contents.attributes_size(found.attributes)
+    found = found._replace(attributes=contents.as_stored(found.attributes))
     data = wrap(found._replace(
         trace_header=found.trace_header or contents.trace_header_in(call.request.headers)))
-    if len(data) > _STORED_BYTES_MAX:       # a header that a proxy may have added must not cost it
+    if len(data) > _STORED_BYTES_MAX:       # a proxy's header must not make the message too large
         data = wrap(found)
     return _Outgoing(data, delay_s, dedup, group, size, digests)
 

@@ -7,6 +7,7 @@ from unittest import mock
 
 from raftnet.client import Attribute, Client, Contents, MalformedError, unwrap_sqs
 from raftnet.client.aio.queue import AsyncQueue
+from raftnet.input.messageuuids import id_in_uuid
 from raftnet.web.api.api import Api
 from raftnet.web.api.routes import Router
 from raftnet.web.api.table import ROUTES
@@ -39,7 +40,8 @@ class CrossingCase(SqsCase):
         await self.create("q")
 
     async def send(self, body=BODY, queue="q", **options):
-        return int((await self.sqs("SendMessage", queue, MessageBody=body, **options))["MessageId"])
+        sent = await self.sqs("SendMessage", queue, MessageBody=body, **options)
+        return id_in_uuid(sent["MessageId"])
 
     async def received(self):
         """Receive and delete one message through SQS. Returns its body and attributes."""

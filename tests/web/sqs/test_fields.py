@@ -1,5 +1,6 @@
 """The JSON of SQS requests: any body gets a typed refusal or an answer, never a server error."""
 
+import base64
 import itertools
 import json
 import random
@@ -29,6 +30,8 @@ HOLE = "HOLE"
 def requests(suffix, receipt):
     """Return a valid request for each operation, with every field of the service model."""
     queue = {"QueueUrl": url_of(f"q{suffix}")}
+    source = {"SourceArn": f"arn:aws:sqs:::dead{suffix}"}
+    handle = base64.b64encode(json.dumps({"sourceArn": source["SourceArn"]}).encode()).decode()
     attributes = {
         "DelaySeconds": "0", "MaximumMessageSize": "200000", "MessageRetentionPeriod": "600",
         "ReceiveMessageWaitTimeSeconds": "0", "VisibilityTimeout": "30", "Policy": "{}",
@@ -66,6 +69,11 @@ def requests(suffix, receipt):
         "ChangeMessageVisibilityBatch": queue | {"Entries": [{"Id": "1"} | change]},
         "DeleteMessage": queue | delete,
         "DeleteMessageBatch": queue | {"Entries": [{"Id": "1"} | delete]},
+        "ListDeadLetterSourceQueues": queue | {"MaxResults": 1, "NextToken": "61"},
+        "StartMessageMoveTask": source | {"DestinationArn": f"arn:aws:sqs:::q{suffix}",
+                                          "MaxNumberOfMessagesPerSecond": 1},
+        "ListMessageMoveTasks": source | {"MaxResults": 1},
+        "CancelMessageMoveTask": {"TaskHandle": handle},
         "PurgeQueue": queue, "DeleteQueue": queue}
 
 
@@ -101,7 +109,10 @@ class ExtremeValuesTest(SqsCase):
         chance = random.Random(SEED)
         for suffix, operation in itertools.product(("", ".fifo"), OPERATIONS):
             request = (await self.valid_requests(suffix))[operation]
-            self.assertFalse((await self.sqs(operation, **request)).get("Failed"))
+            if operation == "CancelMessageMoveTask":        # the handle names no task
+                await self.refused("ResourceNotFoundException", operation, **request)
+            else:
+                self.assertFalse((await self.sqs(operation, **request)).get("Failed"))
             for template in map(json.dumps, with_holes(request)):
                 for value in chance.sample(EXTREMES, runs(2, len(EXTREMES))):
                     with self.subTest(operation=operation, body=template, value=value[:40]):
@@ -113,7 +124,8 @@ class ExtremeValuesTest(SqsCase):
         if response.status == 200:
             texts = [failed["Message"] for failed in found.get("Failed", [])]
         else:
-            self.assertEqual(response.status, 400, found)
+            is_absent = found["__type"].endswith("#ResourceNotFoundException")
+            self.assertEqual(response.status, 404 if is_absent else 400, found)
             self.assertRegex(found["__type"], r"\Acom\.amazonaws\.sqs#\w+\Z")
             texts = [found["message"]]
         for text in texts:

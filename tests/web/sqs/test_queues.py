@@ -84,7 +84,7 @@ class CreateQueueTest(QueuesCase):
                           Policy='{"a": 1, "b": 2}')
         entries = len(self.cluster.entries)
         elsewhere = '{"maxReceiveCount": "10", "deadLetterTargetArn": "arn:aws-cn:sqs:x:1:dead"}'
-        for same in ({}, {"VisibilityTimeout": "060", "DelaySeconds": "0", "FifoQueue": "false"},
+        for same in ({}, {"VisibilityTimeout": "060", "DelaySeconds": "0"},
                      {"RedrivePolicy": elsewhere, "Policy": '{"b":2,"a":1}'},
                      {"MessageRetentionPeriod": "345600", "RedriveAllowPolicy": ""}):
             await self.create("q", **same)
@@ -136,9 +136,12 @@ class CreateQueueTest(QueuesCase):
                          {"ttl": DAYS_4, "expired": "drop", "delivery_limit": 0})
         self.assertEqual(await self.attributes("q.fifo", "FifoQueue", "ContentBasedDeduplication"),
                          FIFO | {"ContentBasedDeduplication": "false"})
-        for name, value in (("q", "true"), ("q.fifo", "false")):
-            await self.refused("InvalidAttributeValue", "SetQueueAttributes", name,
+        for code, name, value in (("Name", "q", "true"), ("Name", "q", "false"),
+                                  ("Value", "q.fifo", "false")):
+            await self.refused(f"InvalidAttribute{code}", "SetQueueAttributes", name,
                                Attributes={"FifoQueue": value})
+        await self.refused("InvalidAttributeName", "CreateQueue", QueueName="q",
+                           Attributes={"FifoQueue": "false"})
 
     async def test_state_version_3_has_only_standard_queues(self):
         self.cluster.machine.state_version = 3
@@ -311,8 +314,8 @@ class AttributesTest(QueuesCase):
         for policy in ("dead", "{}", '{"deadLetterTargetArn": "dead"}', redrive("dead", other=1),
                        *[redrive("dead", maxReceiveCount=count)
                          for count in (0, 1001, True, 1.5, None, [1])]):
-            await self.refuses("InvalidAttributeValue", RedrivePolicy=policy)
-        for queue, target in (("q", "q"), ("q", "absent"), ("q", "q.fifo"), ("q.fifo", "dead"),
+            await self.refuses("InvalidParameterValue", RedrivePolicy=policy)
+        for queue, target in (("q", "absent"), ("q", "q.fifo"), ("q.fifo", "dead"),
                               ("q", "x" * 256), ("q", "\ud800")):
             await self.refuses("InvalidParameterValue", queue, RedrivePolicy=redrive(target))
         await self.refused("InvalidParameterValue", "CreateQueue", QueueName="new",

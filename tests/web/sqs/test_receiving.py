@@ -7,12 +7,12 @@ import json
 import time
 from unittest import mock
 
-from raftnet.client.aio import cancelled
-from raftnet.client.aio.queue import AsyncQueue
+from raftnet.client.aio import cancelled, receiving
 from raftnet.wire.envelope import MARK, Attribute, Contents, wrap
 from tests.web.sqs.messaging import FIFO, MessageCase, summary, text
 
 INVALID = "InvalidParameterValue"
+FIRST = "ApproximateFirstReceiveTimestamp"
 IN_BASE64 = {"raftnet.encoding": text("base64")}
 
 
@@ -31,8 +31,8 @@ class ReceiveTest(MessageCase):
         await self.send("hello", MessageAttributes={"a": text("1")})
         await self.client.queue("q").enqueue_batch([str(number) for number in range(11)])
         self.assertEqual(await self.receive("q"), [{
-            "MessageId": "1", "ReceiptHandle": "1:1", "Body": "hello",
-            "MD5OfBody": "5d41402abc4b2a76b9719d911017c592"}])
+            "MessageId": "8e35c2cd-0000-43bf-8664-000000000001", "ReceiptHandle": "1:1",
+            "Body": "hello", "MD5OfBody": "5d41402abc4b2a76b9719d911017c592"}])
         self.assertEqual(await self.bodies(), list("0123456789"))
         self.assertEqual(await self.bodies(), ["10"])
 
@@ -72,9 +72,15 @@ class ReceiveTest(MessageCase):
         (message,) = await self.receive("q", MessageSystemAttributeNames=["All"])
         sent = int(message["Attributes"].pop("SentTimestamp")) / 1000
         self.assertTrue(before - 0.001 <= sent + 3_600 <= time.time() + 0.001)
-        self.assertEqual(message["Attributes"], {"ApproximateReceiveCount": "1"})
-        self.let_pass(30)
-        self.assertNotIn("Attributes", (await self.receive("q", AttributeNames=["SenderId"]))[0])
+        first = int(message["Attributes"].pop(FIRST)) / 1000
+        self.assertTrue(before - 0.001 <= first <= time.time() + 0.001)
+        self.assertEqual(message["Attributes"],
+                         {"ApproximateReceiveCount": "1", "SenderId": "000000000000"})
+        self.let_pass(100)
+        (message,) = await self.receive("q", AttributeNames=[FIRST, "SequenceNumber"])
+        first = int(message["Attributes"].pop(FIRST)) / 1000
+        self.assertTrue(before - 0.001 <= first + 100 <= time.time() + 0.001)
+        self.assertEqual(message["Attributes"], {})
         await self.create(FIFO)
         await self.send_fifo("a", "g", "d")
         (message,) = await self.receive(FIFO, AttributeNames=["MessageGroupId"],
@@ -110,7 +116,7 @@ class ReceiveTest(MessageCase):
         for expected in (["a"], ["a"], []):
             self.assertEqual(await self.bodies("r"), expected)
             self.let_pass(30)
-        for count in range(1, 13):          # more than the delivery limit of a native queue
+        for count in range(3, 15):          # more than the delivery limit of a native queue
             (message,) = await self.receive("q", AttributeNames=["ApproximateReceiveCount"],
                                             MessageAttributeNames=["All"])
             self.assertEqual(message["Attributes"], {"ApproximateReceiveCount": str(count)})
@@ -176,13 +182,13 @@ class WaitTest(MessageCase):
             self.assertEqual(await waiting, ["a"])
 
     async def test_the_longest_wait_ends_before_celery_gives_up(self):
-        lease = self.enterContext(mock.patch.object(AsyncQueue, "lease",
+        lease = self.enterContext(mock.patch.object(receiving, "receive",
                                                     mock.AsyncMock(return_value=[])))
         # The second reading of the clock is a quarter of a second later.
         self.enterContext(mock.patch("raftnet.web.sqs.receiving.clock", side_effect=[0, 0.25] * 3))
         for seconds in (0, 19, 20):
             self.assertEqual(await self.sqs("ReceiveMessage", "q", WaitTimeSeconds=seconds), {})
-        self.assertEqual([call.args[2] for call in lease.call_args_list], [0, 18.75, 19.25])
+        self.assertEqual([call.args[4] for call in lease.call_args_list], [0, 18.75, 19.25])
 
     async def test_a_cancelled_wait_leases_nothing(self):
         (await self.start_waiting(WaitTimeSeconds=20)).cancel()
@@ -205,15 +211,34 @@ class ReceiptTest(MessageCase):
         await self.client.queue("q").enqueue_batch(list(bodies))
         return await self.receive("q", MaxNumberOfMessages=10)
 
-    async def test_a_stale_receipt_succeeds_and_deletes_nothing(self):
-        first, second = await self.in_flight("a", "b")
+    async def test_a_receipt_deletes_its_message_until_that_is_delivered_again(self):
+        first, second, third = await self.in_flight("a", "b", "c")
         await self.delete(first)
         await self.delete(first)
         self.let_pass(30)
         await self.delete(second)
-        self.assertEqual(await self.bodies(), ["b"])
-        await self.delete(second)
-        self.assertEqual(await self.counts(), (0, 1, 0))
+        self.assertEqual(await self.bodies(), ["c"])
+        for counts in ((0, 1, 0), (1, 0, 0)):
+            await self.delete(third)
+            self.assertEqual(await self.counts(), counts)
+            self.let_pass(30)
+
+    async def test_a_receipt_outlasts_a_visibility_timeout_of_0(self):
+        (first,) = await self.in_flight("a")
+        await self.send("b")
+        (second,) = await self.receive("q", VisibilityTimeout=0)
+        await self.sqs("ChangeMessageVisibility", "q", **handle_of(first, VisibilityTimeout=0))
+        self.let_pass(1)
+        self.assertEqual(await self.counts(), (2, 0, 0))
+        await self.batch("DeleteMessageBatch", [handle_of(first), handle_of(second)])
+        self.assertEqual(await self.counts(), (0, 0, 0))
+
+    async def test_a_receipt_on_time_works_with_the_url_of_another_queue(self):
+        await self.create("r")
+        first, second = await self.in_flight("a", "b")
+        await self.delete(first, "r")
+        await self.sqs("ChangeMessageVisibility", "r", **handle_of(second, VisibilityTimeout=0))
+        self.assertEqual(await self.counts(), (1, 0, 0))
 
     async def test_invalid_handles(self):
         await self.create(FIFO)
@@ -248,10 +273,16 @@ class ReceiptTest(MessageCase):
         self.let_pass(9)
         self.assertEqual(await self.counts(), (0, 1, 0))
         self.let_pass(1)
+        for seconds, counts in ((0, (1, 0, 0)), (1, (0, 1, 0))):        # with a late receipt
+            await self.sqs("ChangeMessageVisibility", "q",
+                           **handle_of(message, VisibilityTimeout=seconds))
+            self.assertEqual(await self.counts(), counts)
+        self.let_pass(1)
+        self.assertEqual(await self.bodies(), ["a"])
         for seconds in (0, 1):
-            await self.refused("MessageNotInflight", "ChangeMessageVisibility", "q",
+            await self.refused(INVALID, "ChangeMessageVisibility", "q",
                                **handle_of(message, VisibilityTimeout=seconds))
-        self.assertEqual(await self.counts(), (1, 0, 0))
+        self.assertEqual(await self.counts(), (0, 1, 0))
 
     async def test_changing_a_batch(self):
         messages = await self.in_flight("a", "b", "c", "d", "e")
@@ -259,8 +290,7 @@ class ReceiptTest(MessageCase):
         answer = await self.batch("ChangeMessageVisibilityBatch", [
             handle_of(message, VisibilityTimeout=seconds)
             for message, seconds in zip(messages, (5, 0, 5, -1, 5), strict=True)])
-        self.assertEqual(summary(answer), (["0", "1", "4"], {
-            "2": "AWS.SimpleQueueService.MessageNotInflight", "3": INVALID}))
+        self.assertEqual(summary(answer), (["0", "1", "4"], {"2": INVALID, "3": INVALID}))
         (message,) = await self.receive("q", AttributeNames=["ApproximateReceiveCount"])
         self.assertEqual((message["Body"], message["Attributes"]),
                          ("b", {"ApproximateReceiveCount": "2"}))
@@ -273,14 +303,40 @@ class FifoTest(MessageCase):
         await self.create(FIFO)
         for body in ("a1", "a2", "b1", "b2"):
             await self.send_fifo(body, body[0])
-        a1, b1 = await self.receive(FIFO, MaxNumberOfMessages=10)
+        (a1,), (b1,) = await self.receive(FIFO), await self.receive(FIFO)
         self.assertEqual((a1["Body"], b1["Body"], await self.bodies(FIFO)), ("a1", "b1", []))
         await self.delete(b1, FIFO)
         self.assertEqual(await self.drain(FIFO), ["b2"])
         await self.sqs("ChangeMessageVisibility", FIFO, **handle_of(a1, VisibilityTimeout=0))
-        self.assertEqual(await self.bodies(FIFO), ["a1"])
+        self.assertEqual(await self.bodies(FIFO), ["a1", "a2"])
         self.let_pass(30)
         self.assertEqual(await self.drain(FIFO), ["a1", "a2"])
+
+    async def test_a_batch_holds_its_group_and_returns_in_order(self):
+        await self.create(FIFO)
+        for body in "abcdefghijkl":
+            await self.send_fifo(body)
+        batch = await self.receive(FIFO, MaxNumberOfMessages=10)
+        self.assertEqual([message["Body"] for message in batch], list("abcdefghij"))
+        await self.delete(batch[0], FIFO)
+        await self.batch("ChangeMessageVisibilityBatch", [
+            handle_of(batch[at], VisibilityTimeout=seconds)
+            for at, seconds in ((5, 0), (1, 0), (3, 60))], FIFO)
+        for _ in range(2):
+            self.assertEqual(await self.bodies(FIFO), [])
+            self.let_pass(30)
+        await self.refused(INVALID, "ChangeMessageVisibility", FIFO,
+                           **handle_of(batch[1], VisibilityTimeout=5))
+        self.assertEqual(await self.bodies(FIFO), list("bcdefghijk"))
+
+    async def test_the_library_has_batches_as_an_option_of_lease(self):
+        queue = self.client.queue("native")
+        await queue.enqueue_batch(list("abcd"), group="g")
+        (first,) = await queue.lease(30, 3)
+        await first.ack()
+        batch = await queue.lease(30, 2, batch_groups=True)
+        self.assertEqual([(each.text, each.group) for each in batch], [("b", "g"), ("c", "g")])
+        self.assertEqual(await queue.lease(30, 2, batch_groups=True), [])
 
     async def test_a_stale_receipt_fails_while_its_message_exists(self):
         await self.create("dead.fifo")
@@ -290,7 +346,7 @@ class FifoTest(MessageCase):
         (stale,) = await self.receive(FIFO)
         self.let_pass(30)
         await self.refused(INVALID, "DeleteMessage", FIFO, **handle_of(stale))      # ready
-        self.assertEqual(await self.bodies(FIFO), ["a"])
+        self.assertEqual([each["Body"] for each in await self.receive(FIFO)], ["a"])
         await self.refused(INVALID, "DeleteMessage", FIFO, **handle_of(stale))      # in flight
         self.let_pass(30)
         (following,) = await self.receive(FIFO)

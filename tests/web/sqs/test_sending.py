@@ -3,6 +3,10 @@
 The digests were computed with md5sum, and those of attributes with moto 5.2.7.
 """
 
+import uuid
+
+from raftnet.cli import arguments
+from raftnet.input.messageuuids import id_in_uuid
 from raftnet.web.http.limits import KIB, MIB
 from tests.client import fakenode
 from tests.web.sqs.messaging import FIFO, MessageCase, binary, summary, text
@@ -17,7 +21,7 @@ def entries(*bodies, **fields):
 
 
 def ids_of(answer):
-    return [entry["MessageId"] for entry in answer["Successful"]]
+    return [id_in_uuid(entry["MessageId"]) for entry in answer["Successful"]]
 
 
 class ContentsTest(MessageCase):
@@ -26,7 +30,8 @@ class ContentsTest(MessageCase):
 
     async def test_bodies(self):
         self.assertEqual(await self.send("hello"), {
-            "MessageId": "1", "MD5OfMessageBody": "5d41402abc4b2a76b9719d911017c592"})
+            "MessageId": "8e35c2cd-0000-43bf-8664-000000000001",
+            "MD5OfMessageBody": "5d41402abc4b2a76b9719d911017c592"})
         self.assertEqual((await self.send("é😀"))["MD5OfMessageBody"],
                          "62b3afe3b01f6f80152b567d9b216cde")
         edges = "\t\n\r \x7f\ud7ff\ue000\ufffd\U00010000\U0010ffff"
@@ -63,9 +68,43 @@ class ContentsTest(MessageCase):
             (message,) = await self.receive("q", MessageAttributeNames=["All"])
             self.assertEqual(message["MessageAttributes"].keys(), attributes.keys())
 
+    async def test_a_message_id_is_a_uuid_that_commands_accept(self):
+        self.cluster.machine.executor.next_message_id = number = 2 ** 60 + 5
+        await self.create("r")
+        first, second = [(await self.send("x", queue))["MessageId"] for queue in "qr"]
+        self.assertEqual((uuid.UUID(first).version, str(uuid.UUID(first))), (4, first))
+        self.assertNotEqual(first[:8], second[:8])
+        self.assertEqual(arguments.message_id(f" {first.upper()}\n"), number)
+        self.assertEqual((await self.ask("DELETE", f"/queues/q/messages/{first}")).status, 204)
+        self.assertEqual((await self.bodies(), (await self.receive("r"))[0]["MessageId"]),
+                         ([], second))
+
+    async def test_attribute_names_in_other_alphabets(self):
+        attributes = {"größe.1": text("1"), "z": text("2"), "名": text("3")}
+        sent = await self.send(MessageAttributes=attributes)
+        (message,) = await self.receive("q", MessageAttributeNames=["All"])
+        self.assertEqual((message["MessageAttributes"], message["MD5OfMessageAttributes"]),
+                         (attributes, sent["MD5OfMessageAttributes"]))
+
+    async def test_the_trace_header_of_the_request(self):
+        header = {"x-amzn-trace-id": "Root=1-2"}
+        self.assertNotIn("MD5OfMessageSystemAttributes", await self.send(headers=header))
+        await self.batch("SendMessageBatch", entries("x"), headers=header)
+        await self.send(headers=header, MessageSystemAttributes={"AWSTraceHeader": text("own")})
+        await self.send("x" * MIB, headers=header)
+        await self.send(headers={"x-amzn-trace-id": "\xe9"})
+        messages = await self.receive("q", MaxNumberOfMessages=9, AttributeNames=["AWSTraceHeader"])
+        self.assertEqual([each.get("Attributes", {}).get("AWSTraceHeader") for each in messages],
+                         ["Root=1-2", "Root=1-2", "own", None, None])
+
+    async def test_a_retry_of_the_sdk_for_php_adds_nothing(self):
+        for _ in range(2):
+            await self.send(headers={"aws-sdk-invocation-id": "call"})
+        self.assertEqual(await self.bodies(), ["x"])
+
     async def test_invalid_attributes(self):
-        names = ("", "n" * 257, ".a", "a.", "a..b", "AWS.a", "aMaZoN.a", "é", "a b", "a\n",
-                 "\u212a")
+        names = ("", "n" * 257, ".a", "a.", "a..b", "AWS.a", "aMaZoN.a", "§", "a b", "a\n",
+                 "%C3%A9", "\U00010400", "\ud800")
         numbers = ("x", "1e", ".", "1 ", "1\n", "NaN", "١", "1_0", "9" * 39, "1.1e126", "9e-129",
                    "1e99999999999999999999")
         values = (
@@ -80,7 +119,7 @@ class ContentsTest(MessageCase):
             with self.subTest(attributes):
                 await self.refuse(MessageAttributes=attributes)
         for value in (text("\0"), text("\ud800"), text("1", "String.\ud800")):
-            await self.refuse("InvalidMessageContents", MessageAttributes={"a": value})
+            await self.refuse(MessageAttributes={"a": value})
         self.assertEqual(await self.counts(), (0, 0, 0))
 
     async def test_the_trace_header(self):
@@ -128,7 +167,7 @@ class BatchTest(MessageCase):
         self.assertEqual(second["MD5OfMessageAttributes"], "314c77b249893c6b3c765a42cc08b245")
         self.assertEqual([entry["SenderFault"] for entry in answer["Failed"]], [True] * 3)
         messages = await self.receive("q", MaxNumberOfMessages=10)
-        self.assertEqual([(message["MessageId"], message["Body"]) for message in messages],
+        self.assertEqual([(id_in_uuid(each["MessageId"]), each["Body"]) for each in messages],
                          list(zip(ids_of(answer), ("hello", "b", "d"), strict=True)))
         self.assertEqual(summary(await self.batch("SendMessageBatch", entries(""))),
                          ([], {"0": "MissingParameter"}))
@@ -162,7 +201,7 @@ class BatchTest(MessageCase):
             *entries("a", DelaySeconds=9), *entries("b", MessageGroupId="g"), *entries("c"),
             *entries("d", DelaySeconds=5, MessageGroupId="h")])
         self.assertEqual(len(self.cluster.bodies), before + 1)
-        self.assertEqual(ids_of(answer), ["2", "3", "4", "5"])
+        self.assertEqual(ids_of(answer), [2, 3, 4, 5])
         self.assertEqual(await self.bodies(), ["first", "b", "c"])
         self.let_pass(5)
         (message,) = await self.receive("q", MaxNumberOfMessages=10, AttributeNames=["All"])
@@ -289,6 +328,25 @@ class FifoTest(MessageCase):
             await self.send_fifo(body, group, dedup)
         self.assertEqual(await self.drain(FIFO), list("1234"))
 
+    async def test_an_entry_without_an_id_refuses_the_whole_batch(self):
+        await self.create(FIFO)
+        whole = {"MessageBody": "x", "MessageGroupId": "g", "MessageDeduplicationId": "d"}
+        for name in ("MessageGroupId", "MessageDeduplicationId"):
+            self.assertIn(name, await self.refused(INVALID, "SendMessageBatch", FIFO, Entries=[
+                whole | {"Id": "1"}, whole | {"Id": "2", name: None}]))
+        self.assertEqual(await self.counts(FIFO), (0, 0, 0))
+
+    async def test_only_purge_queue_forgets_the_deduplication_ids(self):
+        await self.create(FIFO)
+        await self.send_fifo("a", dedup="d")
+        await self.client.queue(FIFO).purge()
+        await self.send_fifo("b", dedup="d")
+        self.assertEqual(await self.counts(FIFO), (0, 0, 0))
+        await self.sqs("PurgeQueue", FIFO, dispatcher=self.new_dispatcher())
+        for body in "ce":
+            await self.send_fifo(body, dedup="d")
+        self.assertEqual(await self.drain(FIFO), ["c"])
+
     async def test_duplicates_within_a_batch(self):
         await self.create(FIFO)
         for groups in ("ggg", "ghi"):
@@ -296,7 +354,7 @@ class FifoTest(MessageCase):
                 {"MessageBody": body, "MessageGroupId": group, "MessageDeduplicationId": groups + n}
                 for body, group, n in zip("abc", groups, "121", strict=True)], FIFO)
             first, second, third = ids_of(answer)
-            self.assertEqual((third, int(second)), (first, int(first) + 1))
+            self.assertEqual((third, second), (first, first + 1))
             self.assertEqual(await self.drain(FIFO), ["a", "b"])
 
     async def test_sequence_numbers_grow_and_the_queues_delay_keeps_the_order(self):
@@ -337,7 +395,7 @@ class TopicTest(MessageCase):
         for body in "abac":
             await self.send_fifo(body, queue="topic.fifo")
         for name in (FIFO, "r.fifo"):
-            self.assertEqual(await self.bodies(name), ["a"])
+            self.assertEqual(await self.bodies(name), ["a", "b", "c"])
         self.let_pass(30)
         for name in (FIFO, "r.fifo"):
             self.assertEqual(await self.drain(name), ["a", "b", "c"])

@@ -7,8 +7,8 @@ import unittest
 from raftnet.input.quantities import read_size, read_time
 from raftnet.report.textrows import description_rows, setting_rows
 from raftnet.wire import (commands, jobs, kvcommands, listings, messagecommands, moves, pages,
-                          queuecommands, queueresults, requests, schedules, shards, tokens, topics,
-                          transactions)
+                          queuecommands, queueresults, receives, requests, schedules, shards,
+                          tokens, topics, transactions)
 from raftnet.wire.commands import Status
 from raftnet.wire.operations import Operation
 from raftnet.wire.text.describe import describe_batch, describe_command, describe_result
@@ -63,6 +63,11 @@ QUEUE_CASES = [
     (jobs.encode_ack_with((5, 7), b"42"), 'ack_with 5:7 result "42"'),
     (jobs.encode_ack_with((5, 7), b"no", True), 'ack_with 5:7 failed "no"'),
     (messagecommands.encode_cancel_messages(b"q", [5, 6]), "cancel_messages q ids 5 6"),
+    (receives.encode_receive(b"q", 2, 0, 30, b"me", 3), "receive q 2 for 30 ms by me late batch"),
+    (receives.encode_settle(receives.Settle(b"q", [(5, 1)], None)), "settle q 5:1 ack"),
+    (receives.encode_settle(receives.Settle(b"q", [(5, 1)], 9)), "settle q 5:1 extend to 9 ms"),
+    (receives.encode_settle(receives.Settle(b"q", [(5, 1)], 0, b"x")),
+     'settle q 5:1 nack reason "x"'),
     (messagecommands.encode_promote(b"q", [5]), "promote q ids 5"),
     (listings.encode_list_messages(listings.Query(b"q")), "list_messages q limit 10"),
     (listings.encode_list_messages(listings.Query(
