@@ -3,19 +3,26 @@
 A client only knows that the cluster acted between the start and the end of its call. So one event
 counts as earlier than another only if its call ended before the other call began, and a thread that
 is slow to record its answer cannot cause a failure.
+
+A batch is a list of the deliveries of one group in one answer, in the order of that answer.
 """
 
-from collections import defaultdict
+import math
+from collections import Counter, defaultdict
 from dataclasses import dataclass
 from itertools import pairwise
 from typing import NamedTuple
 
+BATCHES, RELEASED, SHUFFLED, REST_EXPIRED, EXPIRED = (
+    "batches of several messages", "partial deletes with a released rest",
+    "rests released out of order", "partial deletes with an expired rest", "wholly expired batches")
+
 
 class Span(NamedTuple):
-    """The start and the end of a call with all of its retries, on a counter that threads share."""
+    """The start and the end of a call with all of its retries, in seconds of time.monotonic."""
 
-    began: int
-    ended: int
+    began: float
+    ended: float
 
 
 @dataclass
@@ -27,6 +34,7 @@ class Delivery:
     count: int                      # ApproximateReceiveCount
     received: Span
     deleted: Span | None = None     # only if the delete succeeded
+    released: Span | None = None    # ChangeMessageVisibility to 0, whatever its outcome
 
 
 def storing_problems(sent, found):
@@ -44,17 +52,52 @@ def storing_problems(sent, found):
             yield f"{body} was stored more than once, as {sorted(both)}"
 
 
-def order_problems(groups, deliveries):
-    """Yield the violations of FIFO order. `groups` has the bodies of each group, as sent."""
-    by_body = defaultdict(list)
-    for delivery in sorted(deliveries, key=lambda delivery: delivery.count):
+def order_problems(groups, batches, visibility_s):
+    """Yield the violations of FIFO order, and the groups that two consumers held at once. `groups`
+    has the bodies of each group, as sent."""
+    places = {body: (group, at) for group, bodies in enumerate(groups)
+              for at, body in enumerate(bodies)}
+    by_body, by_group = defaultdict(list), defaultdict(list)
+    for delivery in sorted((each for batch in batches for each in batch),
+                           key=lambda delivery: delivery.count):
         by_body[delivery.body].append(delivery)
     for body, found in by_body.items():
         yield from _repeat_problems(body, found)
-    for bodies in groups:
-        for body, successor in pairwise(bodies):
-            if body in by_body and successor in by_body:
-                yield from _successor_problems(by_body[body], by_body[successor])
+    # Each batch begins at the head of its group, so this is the order in which they were leased.
+    for batch in sorted(batches, key=lambda batch: (places[batch[0].body], batch[0].count)):
+        group, at = places[batch[0].body]
+        by_group[group].append(batch)
+        if [each.body for each in batch] != groups[group][at:at + len(batch)]:
+            yield f"a batch has a gap, or is out of order: {batch}"
+        if at and (before := by_body.get(groups[group][at - 1])):
+            yield from _successor_problems(before, batch[0])
+    for found in by_group.values():
+        for batch, following in pairwise(found):
+            if following[0].received.ended < _held_until(batch, visibility_s):
+                yield f"two consumers held a group at once: {batch}, {following}"
+
+
+def cases(batches):
+    """Count how the batches of several messages ended."""
+    counts = Counter()
+    for batch in batches:
+        if len(batch) > 1:
+            counts[BATCHES] += 1
+            rest = [each for each in batch if each.released or not each.deleted]
+            releases = [each.released for each in rest if each.released]
+            is_partial = 0 < len(rest) < len(batch)
+            counts[RELEASED] += is_partial and bool(releases)
+            counts[SHUFFLED] += is_partial and releases != sorted(releases)
+            counts[REST_EXPIRED] += is_partial and not releases
+            counts[EXPIRED] += len(rest) == len(batch) and not releases
+    return counts
+
+
+def _held_until(batch, visibility_s):
+    """Return the earliest time at which the last lease of a batch can have ended."""
+    ends = [min((span.began for span in (each.deleted, each.released) if span), default=math.inf)
+            for each in batch]
+    return min(max(ends), batch[0].received.began + visibility_s)
 
 
 def _repeat_problems(body, found):
@@ -69,8 +112,9 @@ def _repeat_problems(body, found):
         yield f"{body} was still in the queue after its delete had succeeded: {found}"
 
 
-def _successor_problems(found, successors):
-    last, first = found[-1], min(successors, key=lambda each: each.received.ended)
+def _successor_problems(found, first):
+    """Judge the first message of a batch by the deliveries of the message before it."""
+    last = found[-1]
     if last.deleted and first.received.ended < last.deleted.began:
         yield f"{first.body} was delivered before {last.body} was deleted: {first}, {found}"
     if any(first.received.ended < each.received.began for each in found):

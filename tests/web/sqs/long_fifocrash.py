@@ -5,11 +5,12 @@
 10,000 messages in 100 groups go to 8 consumers, and others go to a standard queue. Each round sends
 a share of them, and has one kill at a point of its progress, so a slow machine leaves out no kill.
 In each round, a send to each queue loses its answer, and boto3 retries it after the kill.
+The consumers get batches of one group. They delete some batches only in part, or not at all.
 fifoverdict.py has the rules for the results.
 """
 
 import argparse
-import itertools
+import math
 import random
 import threading
 import time
@@ -17,7 +18,9 @@ from collections import Counter, defaultdict
 from pathlib import Path
 
 from raftnet.client import Client
+from raftnet.input.messageuuids import format_uuid
 from tests.support.load import LoadThread
+from tests.web.sqs import fifoverdict
 from tests.web.sqs.fifoverdict import Delivery, Span, order_problems, storing_problems
 from tests.web.sqs.serving import Served
 
@@ -27,15 +30,19 @@ STANDARD_MESSAGES, STANDARD_PRODUCERS = 2_000, 2
 KILLS = (*3 * ("leader", "web", "leader and web"), "all nodes and web")     # one in each round
 SHARE = MESSAGES // len(KILLS)
 VISIBILITY_S = 2
+_CLOCK_ERROR_S = 0.01   # the cluster counts whole milliseconds
 WAIT_S = 120            # only a guard against hanging
 NODE_OPTIONS = ("--snapshot-after", "256K", "--keep-log", "4K")
 # The run proves nothing unless each of these happened at least so often.
 MINIMUMS = {"sends retried across a kill": 2 * len(KILLS), "sends repeated": 10, "calls failed": 7,
-            "messages redelivered": 10, "stale deletes refused": 1, "restarts from a snapshot": 1}
+            "messages redelivered": 10, "stale deletes refused": 1, "restarts from a snapshot": 1,
+            fifoverdict.BATCHES: 500, fifoverdict.RELEASED: 10, fifoverdict.SHUFFLED: 5,
+            fifoverdict.REST_EXPIRED: 5, fifoverdict.EXPIRED: 5}
 _BATCH = 10
 _REPEATED = 0.03        # of the batches, which the producer sends again in a new call
 _SINGLY = 0.02          # of the batches, which the producer sends with SendMessage
-_ABANDONED, _RELEASED = 0.002, 0.003        # of the deliveries
+# What a consumer does with a batch of one group, in percent.
+_FATES = {"delete": 92, "release the rest": 4, "abandon the rest": 2, "abandon": 2}
 _RETRY_S = 0.3
 
 
@@ -44,10 +51,9 @@ class Ledger:
 
     def __init__(self):
         self.changed, self.stop = threading.Condition(), threading.Event()
-        self.clock = itertools.count()
         self.counts = Counter()
         self.sent = {FIFO: defaultdict(set), STANDARD: defaultdict(set)}    # MessageIds, by body
-        self.deliveries, self.deleted = [], set()
+        self.batches, self.deleted = [], set()
         self.rounds = self.kills = 0        # that have begun
         self.deleted_max = 0                # consumers pause there, so that the groups get long
 
@@ -138,39 +144,54 @@ class Producer(SdkThread):
 
 
 class Consumer(SdkThread):
-    """A thread that receives and deletes. It abandons a few messages until their visibility timeout
-    ends. It releases a few others, and then tries to delete them with the stale receipt."""
+    """A thread that receives and deletes. Of a few batches it deletes only the first messages, or
+    none. It abandons the rest until the visibility timeout ends, or it releases the rest one by one
+    in any order, and then tries to delete them with the stale receipts."""
 
     def work(self):
         ledger = self.ledger
         while True:
             ledger.wait(lambda: len(ledger.deleted) < ledger.deleted_max, "the next round begins")
-            deliveries = {}
-            for receipt, delivery in self._receive():
-                luck = self.chance.random()
-                if luck < _RELEASED:
-                    self.sqs.change_message_visibility_batch(QueueUrl=self.url, Entries=_entries(
-                        [{"ReceiptHandle": receipt, "VisibilityTimeout": 0}]))
-                if luck < 1 - _ABANDONED:
-                    deliveries[receipt] = delivery
-            if deliveries:
-                self._acknowledge(list(deliveries), list(deliveries.values()))
+            done, failed = [], []
+            for batch in self._receive():
+                (fate,) = self.chance.choices(list(_FATES), _FATES.values())
+                cut = (len(batch) if fate == "delete" else 0 if fate == "abandon" or len(batch) == 1
+                       else self.chance.randrange(1, len(batch)))
+                done += batch[:cut]
+                failed += batch[cut:] if fate == "release the rest" else []
+            # In any order too: the deletes can come between the releases.
+            calls = [(self._acknowledge, done), *((self._release, each) for each in failed)]
+            for call, argument in self.chance.sample(calls, len(calls)):
+                call(argument)
+            self._acknowledge(failed)
 
     def _receive(self):
+        """Return a list of (receipt, Delivery) for each group in the answer."""
         answer, span = self._timed(self.sqs.receive_message, MaxNumberOfMessages=_BATCH,
                                    WaitTimeSeconds=1, MessageSystemAttributeNames=["All"])
-        found = []
+        found = defaultdict(list)
         for message in answer.get("Messages", []):
             body, system = message["Body"], message["Attributes"]
             assert system["MessageDeduplicationId"] == body, message
             assert system["MessageGroupId"] == body.partition("-")[0], message
-            found.append((message["ReceiptHandle"], Delivery(
+            found[system["MessageGroupId"]].append((message["ReceiptHandle"], Delivery(
                 body, message["MessageId"], int(system["ApproximateReceiveCount"]), span)))
         with self.ledger.changed:
-            self.ledger.deliveries += [delivery for _, delivery in found]
-        return found
+            self.ledger.batches += [[delivery for _, delivery in batch] for batch in found.values()]
+        return found.values()
 
-    def _acknowledge(self, receipts, deliveries):
+    def _release(self, message):
+        receipt, delivery = message
+        delivery.released = Span(time.monotonic(), math.inf)        # the run may end in the call
+        answer, delivery.released = self._timed(
+            self.sqs.change_message_visibility_batch,
+            Entries=_entries([{"ReceiptHandle": receipt, "VisibilityTimeout": 0}]))
+        assert all(entry["Code"] == "InvalidParameterValue" for entry in answer["Failed"]), answer
+
+    def _acknowledge(self, messages):
+        if not messages:
+            return
+        receipts, deliveries = zip(*messages, strict=True)
         answer, span = self._timed(self.sqs.delete_message_batch, Entries=_entries(
             {"ReceiptHandle": receipt} for receipt in receipts))
         failed = answer.get("Failed", [])
@@ -183,9 +204,9 @@ class Consumer(SdkThread):
             self.ledger.count("stale deletes refused", len(failed))
 
     def _timed(self, call, **arguments):
-        began = next(self.ledger.clock)
+        began = time.monotonic()
         answer = call(QueueUrl=self.url, **arguments)
-        return answer, Span(began, next(self.ledger.clock))
+        return answer, Span(began, time.monotonic())
 
 
 def _entries(items):
@@ -288,14 +309,16 @@ class Run:
 
     def _problems(self):
         ledger, cluster = self.ledger, self._served.cluster
-        ledger.count("messages redelivered", len(ledger.deliveries) - len(ledger.deleted))
+        deliveries = [each for batch in ledger.batches for each in batch]
+        ledger.count("messages redelivered", len(deliveries) - len(ledger.deleted))
+        ledger.counts += fifoverdict.cases(ledger.batches)
         yield from storing_problems(ledger.sent[FIFO], [(each.body, each.message_id)
-                                                        for each in ledger.deliveries])
-        yield from order_problems(self._groups, ledger.deliveries)
+                                                        for each in deliveries])
+        yield from order_problems(self._groups, ledger.batches, VISIBILITY_S - _CLOCK_ERROR_S)
         if len(ledger.sent[STANDARD]) != STANDARD_MESSAGES:
             yield f"only {len(ledger.sent[STANDARD])} sends to {STANDARD} were acknowledged"
         yield from storing_problems(ledger.sent[STANDARD], [
-            (message.text, str(message.id))
+            (message.text, format_uuid(STANDARD.encode(), message.id))
             for piece in self._client.queue(STANDARD).dequeue_pieces() for message in piece])
         left = self._client.queue(FIFO).describe()
         if left.ready or left.behind or left.leased or left.delayed:
