@@ -1,6 +1,6 @@
 """`python3 -m tests.web.sqs.long_with_javascript FOLDER`: runs with_javascript.mjs against a
-secured cluster. FOLDER is the prefix into which npm has installed @aws-sdk/client-sqs. The exit
-status is 1 if a step fails."""
+secured cluster. FOLDER is the prefix into which npm has installed @aws-sdk/client-sqs and
+sqs-consumer. The exit status is 1 if a step fails."""
 
 import os
 import subprocess
@@ -21,8 +21,9 @@ def main():
         sys.exit(__doc__)
     with Served(1, secret=secret_file()) as served, Client(served.cluster.endpoint) as client:
         client.create_token("shop", prefix="shop-")
-        environment = ({"PATH": os.environ["PATH"]} | served.environment
-                       | aws_variables(served, "shop"))
+        environment = {"PATH": os.environ["PATH"]} | served.environment
+        del environment["AWS_REGION"]       # the SDK needs it, so `token url` must print it
+        environment |= aws_variables(served, "shop")
         return subprocess.run(["node", _PROGRAM, os.path.abspath(sys.argv[1])], env=environment,
                               timeout=_TIMEOUT_S, check=False).returncode
 

@@ -5,9 +5,11 @@ import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
 import { createRequire } from "node:module";
 import { join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
 
 const require = createRequire(join(process.argv[2], "index.js"));
 const sdk = require("@aws-sdk/client-sqs");
+const { Consumer } = require("sqs-consumer");
 
 const BODY = 'é 😀 "<&>\\\t\r\n';
 const ATTRIBUTES = {        // not sorted, and the upper-case name comes first in the digest
@@ -39,8 +41,8 @@ function attributesMd5(attributes) {
   return hash.digest("hex");
 }
 
-async function create(name) {
-  const Attributes = name.endsWith(".fifo") ? { FifoQueue: "true" } : {};
+async function create(name, given = {}) {
+  const Attributes = name.endsWith(".fifo") ? { FifoQueue: "true", ...given } : given;
   return (await sqs.createQueue({ QueueName: `shop-${name}`, Attributes })).QueueUrl;
 }
 
@@ -113,9 +115,9 @@ async function fifoOrderAndDeduplication() {
     MessageAttributes: ATTRIBUTES }));
   const { Successful } = await sqs.sendMessageBatch({ QueueUrl, Entries });
   assert.deepEqual((await sqs.sendMessageBatch({ QueueUrl, Entries })).Successful, Successful);
-  for (const wanted of [["a1", "b1"], ["a2", "b2"], ["a3"]]) {
-    const messages = await receive(QueueUrl);
-    assert.deepEqual(messages.map(({ Body }) => Body).sort(), wanted);
+  for (const wanted of [["a1", "a2"], ["b1", "b2"], ["a3"]]) {
+    const messages = await receive(QueueUrl, { MaxNumberOfMessages: 2 });
+    assert.deepEqual(messages.map(({ Body }) => Body), wanted);
     for (const message of messages) {
       const { MessageGroupId, MessageDeduplicationId, SequenceNumber } = message.Attributes;
       assert.deepEqual([MessageGroupId, MessageDeduplicationId, SequenceNumber], [
@@ -160,6 +162,38 @@ async function typedErrors() {
   await assertEmpty(QueueUrl);
 }
 
+// Let sqs-consumer run a job that outlasts the visibility timeout of 1 s, and check that it runs
+// once. The consumer stops at its first empty receive, or when the job is delivered again.
+async function runSlowJob(name, attributes) {
+  const queueUrl = await create(name, { VisibilityTimeout: "1", ...attributes });
+  await sqs.sendMessage({ QueueUrl: queueUrl, MessageBody: "slow" });
+  let runs = 0;
+  const consumer = Consumer.create({ queueUrl, sqs, waitTimeSeconds: 1, async handleMessage(job) {
+    runs += 1;
+    await sleep(1500);
+    return job;
+  } });
+  await new Promise((resolve, reject) => {
+    consumer.on("empty", resolve).on("error", reject).on("processing_error", reject);
+    consumer.on("message_processed", () => runs > 1 && resolve());
+    consumer.start();
+  }).finally(() => consumer.stop());
+  assert.equal(runs, 1);
+  await assertEmpty(queueUrl);
+}
+
+async function aSlowJobRunsOnce() {
+  await runSlowJob("slow");
+}
+
+async function aSlowJobLeavesNoDeadLetter() {
+  const QueueUrl = await create("dead");
+  const { Attributes } = await sqs.getQueueAttributes({ QueueUrl, AttributeNames: ["QueueArn"] });
+  await runSlowJob("slow-once", { RedrivePolicy: JSON.stringify(
+    { deadLetterTargetArn: Attributes.QueueArn, maxReceiveCount: 1 }) });
+  await assertEmpty(QueueUrl);
+}
+
 // The other steps rely on the SDK's check of body digests. Show that it is active.
 async function wrongDigestsThrow() {
   const QueueUrl = await create("digests"), client = connect();
@@ -179,7 +213,7 @@ async function wrongDigestsThrow() {
 console.log(`@aws-sdk/client-sqs ${require("@aws-sdk/client-sqs/package.json").version}, `
             + `Node ${process.version}`);
 for (const step of [singleMessages, batches, fifoOrderAndDeduplication, typedErrors,
-                    wrongDigestsThrow]) {
+                    aSlowJobRunsOnce, aSlowJobLeavesNoDeadLetter, wrongDigestsThrow]) {
   await step();
   console.log(`ok ${step.name}`);
 }
