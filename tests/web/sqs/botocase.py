@@ -1,12 +1,15 @@
-"""BotoCase: the base class of the tests in long_with_boto3.py."""
+"""BotoCase and SecuredCase: the base classes of the tests that use boto3."""
 
 import importlib
 import itertools
+import json
 import os
 import unittest
 
 from raftnet.client import Client
+from tests.support.secretfiles import secret_file
 from tests.support.steadyleader import STEADY_LEADER
+from tests.web.sqs.awsvariables import aws_variables
 from tests.web.sqs.servicemodel import ModelCheck
 from tests.web.sqs.serving import SDK_ENVIRONMENT, Served
 
@@ -23,7 +26,6 @@ _OLD_CODES = {
     "BatchRequestTooLong": "AWS.SimpleQueueService.BatchRequestTooLong",
     "EmptyBatchRequest": "AWS.SimpleQueueService.EmptyBatchRequest",
     "InvalidBatchEntryId": "AWS.SimpleQueueService.InvalidBatchEntryId",
-    "MessageNotInflight": "AWS.SimpleQueueService.MessageNotInflight",
     "QueueDoesNotExist": "AWS.SimpleQueueService.NonExistentQueue",
     "QueueNameExists": "QueueAlreadyExists",
     "TooManyEntriesInBatchRequest": "AWS.SimpleQueueService.TooManyEntriesInBatchRequest",
@@ -96,6 +98,14 @@ class BotoCase(unittest.TestCase):
         return self.sqs.get_queue_attributes(
             QueueUrl=url, AttributeNames=list(names or ["All"])).get("Attributes", {})
 
+    def arn(self, url):
+        """Return the ARN of a queue."""
+        return self.attributes(url, "QueueArn")["QueueArn"]
+
+    def redrive_policy(self, url, receives):
+        """Return a RedrivePolicy whose dead-letter queue is at the URL."""
+        return json.dumps({"deadLetterTargetArn": self.arn(url), "maxReceiveCount": receives})
+
     def counts(self, url):
         """Return the numbers of visible, in-flight and delayed messages."""
         found = self.attributes(url, *COUNTS)
@@ -114,6 +124,23 @@ class BotoCase(unittest.TestCase):
         self.assertIn(response["ResponseMetadata"]["HTTPStatusCode"], (400, 403, 404))
         self.assertTrue(found["Message"] and found["Message"].isprintable(), found["Message"])
         return found["Message"]
+
+
+class SecuredCase(BotoCase):
+    """A node with a secret. `sqs` uses a token for the prefix "shop-"."""
+
+    @classmethod
+    def setUpClass(cls):
+        cls.serve(1, secret=secret_file())
+        cls.key = cls.new_key("shop", prefix="shop-")
+        cls.sqs = cls.connect(key=cls.key)
+
+    @classmethod
+    def new_key(cls, name, **options):
+        """Create a token, and return its access key id and its secret access key."""
+        cls.client.create_token(name, **options)
+        variables = aws_variables(cls.served, name)
+        return variables["AWS_ACCESS_KEY_ID"], variables["AWS_SECRET_ACCESS_KEY"]
 
 
 def name_of(url):
@@ -135,7 +162,8 @@ def outcomes(answer):
 
 
 def valid_calls(url):
-    """Return valid arguments for each supported operation, by the name of its boto3 method."""
+    """Return valid arguments for each supported operation except those of message move tasks, by
+    the name of its boto3 method."""
     queue, receipt = {"QueueUrl": url}, {"ReceiptHandle": "1:1"}
     change = receipt | {"VisibilityTimeout": 5}
     return {
@@ -144,6 +172,7 @@ def valid_calls(url):
         "get_queue_url": {"QueueName": name_of(url)},
         "get_queue_attributes": queue | {"AttributeNames": ["All"]},
         "set_queue_attributes": queue | {"Attributes": {"DelaySeconds": "1"}},
+        "list_dead_letter_source_queues": queue,
         "list_queue_tags": queue,
         "tag_queue": queue | {"Tags": {"a": "b"}},
         "untag_queue": queue | {"TagKeys": ["a"]},

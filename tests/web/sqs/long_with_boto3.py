@@ -8,18 +8,19 @@ import json
 import os
 import time
 import unittest
+import uuid
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 from unittest import mock
 
 from raftnet.localcluster.processes import wait_until
 from tests.support import launch
-from tests.support.secretfiles import secret_file
 from tests.web.sqs.awsvariables import aws_variables
 from tests.web.sqs.botocase import (
     CHECK,
     BotoCase,
     ClientError,
+    SecuredCase,
     bodies,
     boto3,
     name_of,
@@ -27,6 +28,7 @@ from tests.web.sqs.botocase import (
     valid_calls,
 )
 from tests.web.sqs.cuttingproxy import CuttingProxy
+from tests.web.sqs.long_boto3_deadletters import DeadLettersTest  # noqa: F401 (for WholeModelTest)
 from tests.web.sqs.servicemodel import body_faults, error_faults
 
 UNSIGNED = importlib.import_module("botocore").UNSIGNED
@@ -37,11 +39,9 @@ ATTRIBUTES = {"shop.name": {"DataType": "String", "StringValue": "café"},
               "shop.total": {"DataType": "Number.euro", "StringValue": "12.5"},
               "image": {"DataType": "Binary", "BinaryValue": b"\0\xff"}}
 ATTRIBUTES_MD5 = "cdeb6965a4e3228870efa5c446a51b71"     # as moto's server computes it
-READS = ("list_queues", "get_queue_url", "get_queue_attributes", "list_queue_tags")
-UNSUPPORTED = {"AddPermission": "raftnet token", "RemovePermission": "raftnet token",
-               "ListDeadLetterSourceQueues": "raftnet redrive",
-               "StartMessageMoveTask": "raftnet redrive", "ListMessageMoveTasks": "raftnet redrive",
-               "CancelMessageMoveTask": "raftnet redrive"}
+READS = ("list_queues", "get_queue_url", "get_queue_attributes", "list_queue_tags",
+         "list_dead_letter_source_queues")
+UNSUPPORTED = {"AddPermission": "raftnet token", "RemovePermission": "raftnet token"}
 
 
 def md5(text):
@@ -55,10 +55,6 @@ class OperationsTest(BotoCase):
     def setUpClass(cls):
         cls.serve(3)
         cls.sqs = cls.connect()
-
-    def redrive_policy(self, url, receives):
-        return json.dumps({"deadLetterTargetArn": self.attributes(url)["QueueArn"],
-                           "maxReceiveCount": receives})
 
     # --- queues
 
@@ -164,9 +160,8 @@ class OperationsTest(BotoCase):
 
     def test_unsupported_operations_are_refused_by_name(self):
         sqs, url = self.sqs, self.create()
-        arn = self.attributes(url)["QueueArn"]
-        values = {"QueueUrl": url, "SourceArn": arn, "TaskHandle": "task", "Label": "label",
-                  "AWSAccountIds": ["000000000000"], "Actions": ["SendMessage"]}
+        values = {"QueueUrl": url, "Label": "label", "AWSAccountIds": ["000000000000"],
+                  "Actions": ["SendMessage"]}
         methods = {name: method for method, name in sqs.meta.method_to_api_mapping.items()}
         for name, advice in UNSUPPORTED.items():
             with self.subTest(name):
@@ -185,13 +180,15 @@ class OperationsTest(BotoCase):
         self.assertEqual((sent["MD5OfMessageBody"], sent["MD5OfMessageAttributes"]),
                          (md5(body), ATTRIBUTES_MD5))
         (message,) = self.receive(url)
-        self.assertAlmostEqual(int(message["Attributes"].pop("SentTimestamp")) / 1000, began,
-                               delta=600)       # a check of the unit
+        self.assertEqual(str(uuid.UUID(sent["MessageId"])), sent["MessageId"])
+        for name in ("SentTimestamp", "ApproximateFirstReceiveTimestamp"):      # checks the unit
+            self.assertAlmostEqual(int(message["Attributes"].pop(name)) / 1000, began, delta=600)
         self.assertEqual(message, {
             "MessageId": sent["MessageId"], "ReceiptHandle": mock.ANY, "Body": body,
             "MD5OfBody": md5(body), "MessageAttributes": ATTRIBUTES,
             "MD5OfMessageAttributes": ATTRIBUTES_MD5,
-            "Attributes": {"ApproximateReceiveCount": "1", "AWSTraceHeader": "Root=1-5759e988"}})
+            "Attributes": {"ApproximateReceiveCount": "1", "AWSTraceHeader": "Root=1-5759e988",
+                           "SenderId": "000000000000"}})
         self.assertEqual(self.receive(url), [])
         for _ in range(2):
             self.delete(url, message)
@@ -249,7 +246,7 @@ class OperationsTest(BotoCase):
         (second,) = self.receive(url, WaitTimeSeconds=20, VisibilityTimeout=0)
         (third,) = self.receive(url, WaitTimeSeconds=20)
         self.assertEqual(third["Attributes"]["ApproximateReceiveCount"], "3")
-        self.refused("MessageNotInflight", self.change, url, second, 5)
+        self.refused(INVALID, self.change, url, second, 5)
         self.refused("ReceiptHandleIsInvalid", self.change, url, {"ReceiptHandle": "?"}, 5)
         self.refused("ReceiptHandleIsInvalid", self.delete, url, {"ReceiptHandle": "?"})
         self.delete(url, first)         # an old receipt is accepted, and deletes nothing
@@ -283,12 +280,12 @@ class OperationsTest(BotoCase):
                 for name, handle, timeout_s in entries]))
         self.assertEqual(change(("a", first, 600), ("bad", "?", 1), ("b", second, 0)),
                          (["a", "b"], {"bad": "ReceiptHandleIsInvalid"}))
-        self.assertEqual(change(("a", first, 43_201), ("b", second, 5)),
-                         ([], {"a": INVALID, "b": "AWS.SimpleQueueService.MessageNotInflight"}))
-        self.assertEqual(self.counts(url), (1, 1, 1))
+        self.assertEqual(change(("a", first, 43_201), ("b", second, 600)), (["b"], {"a": INVALID}))
+        self.assertEqual(self.counts(url), (0, 2, 1))       # a receipt works until the next receive
         deleted = sqs.delete_message_batch(QueueUrl=url, Entries=[
             {"Id": "bad", "ReceiptHandle": "?"}, {"Id": "a", "ReceiptHandle": first}])
         self.assertEqual(outcomes(deleted), (["a"], {"bad": "ReceiptHandleIsInvalid"}))
+        self.assertEqual(change(("a", first, 5), ("b", second, 0)), (["b"], {"a": INVALID}))
         self.assertEqual(self.counts(url), (1, 0, 1))
 
     def test_batch_errors(self):
@@ -320,10 +317,12 @@ class OperationsTest(BotoCase):
                 for _ in range(2):
                     (message,) = self.receive(url)
                     self.change(url, message, 0)
+                self.assertEqual(self.counts(dead), (0, 0, 0))      # the next receive moves it
                 self.assertEqual(self.receive(url), [])
                 (letter,) = self.receive(dead)
                 self.assertEqual((letter["MessageId"], letter["Body"], letter["MessageAttributes"]),
                                  (sent["MessageId"], "hello", ATTRIBUTES))
+                self.assertEqual(letter["Attributes"]["DeadLetterQueueSourceArn"], self.arn(url))
 
     # --- groups and topics
 
@@ -334,16 +333,20 @@ class OperationsTest(BotoCase):
             for body in ("a1", "a2", "b1", "a3", "b2")])["Successful"]
         numbers = [int(each["SequenceNumber"]) for each in sent]
         self.assertEqual(numbers, sorted(set(numbers)))
-        for wanted in (["a1", "b1"], ["a2", "b2"], ["a3"]):
-            messages = self.receive(url)
-            self.assertEqual(sorted(bodies(messages)), wanted)
-            self.assertEqual(self.receive(url), [])
-            for message in messages:
-                self.delete(url, message)
+        first, second = self.receive(url, 2)
+        self.assertEqual(bodies([first, second]), ["a1", "a2"])
+        self.delete(url, first)
+        others = self.receive(url)          # a2 still holds its group
+        self.change(url, second, 0)
+        others += self.receive(url)
+        self.assertEqual(bodies(others), ["b1", "b2", "a2", "a3"])
+        for message in others:
+            self.delete(url, message)
         self.assertEqual(message["Attributes"], {
             "MessageGroupId": "a", "SequenceNumber": sent[3]["SequenceNumber"],
             "MessageDeduplicationId": hashlib.sha256(b"a3").hexdigest(),
-            "ApproximateReceiveCount": "1", "SentTimestamp": mock.ANY})
+            "ApproximateReceiveCount": "1", "SentTimestamp": mock.ANY,
+            "ApproximateFirstReceiveTimestamp": mock.ANY, "SenderId": "000000000000"})
         self.assertEqual(self.send(url, "a1", MessageGroupId="a")["MessageId"],
                          sent[0]["MessageId"])
         self.assertEqual(self.counts(url), (0, 0, 0))
@@ -435,20 +438,8 @@ class OperationsTest(BotoCase):
         self.assertEqual(self.counts(url), (3, 1, 0))
 
 
-class SecuredTest(BotoCase):
-    """A node with a secret. `sqs` uses a token for the prefix "shop-"."""
-
-    @classmethod
-    def setUpClass(cls):
-        cls.serve(1, secret=secret_file())
-        cls.key = cls.new_key("shop", prefix="shop-")
-        cls.sqs = cls.connect(key=cls.key)
-
-    @classmethod
-    def new_key(cls, name, **options):
-        cls.client.create_token(name, **options)
-        variables = aws_variables(cls.served, name)
-        return variables["AWS_ACCESS_KEY_ID"], variables["AWS_SECRET_ACCESS_KEY"]
+class SecuredTest(SecuredCase):
+    """Signatures, tokens and bad input."""
 
     def setUp(self):
         self.url = self.create("shop-")
@@ -465,8 +456,8 @@ class SecuredTest(BotoCase):
 
     def test_the_printed_variables_are_all_that_boto3_needs(self):
         variables = aws_variables(self.served, "shop")
-        self.assertEqual((variables["AWS_ENDPOINT_URL"], variables["AWS_DEFAULT_REGION"]),
-                         (self.served.url, "local"))
+        self.assertEqual((variables["AWS_ENDPOINT_URL"], variables["AWS_DEFAULT_REGION"],
+                          variables["AWS_REGION"]), (self.served.url, "local", "local"))
         with mock.patch.dict(os.environ, variables):
             sqs = CHECK.watch(boto3.Session().client("sqs"))
         self.addCleanup(sqs.close)

@@ -207,16 +207,26 @@ class Secured(ProjectCase):
         earliest = time.time() + 1
         self.assertGreaterEqual(self.result(self.shop.now.apply_async(countdown=1)), earliest)
 
-    def test_a_fifo_queue_runs_a_group_in_order_and_other_groups_beside_it(self):
+    def test_a_running_task_holds_its_group_but_no_other(self):
         def send(group, text, gate=None):
             return self.shop.note.apply_async((self.notes.name, text, gate), queue="orders.fifo",
                                               MessageGroupId=group)
-        sent = [send("ada", str(number), self.gate) for number in range(5)]
+        send("ada", "first", self.gate)
         wait_until(lambda: self.notes.size().messages, LIMIT_S, "the first task runs")
+        second = send("ada", "second")
         self.result(send("bob", "bob"))
         self.client.kv_put(self.gate, "open")
-        self.result(sent[-1])
-        self.assertEqual(self.noted(), ["0", "bob", "1", "2", "3", "4"])
+        self.result(second)
+        self.assertEqual(self.noted(), ["first", "bob", "second"])
+
+    def test_a_worker_with_one_process_runs_a_group_in_order(self):
+        # With more processes, it would run the tasks of one received batch side by side.
+        texts = [str(number) for number in range(5)]
+        sent = [self.shop.note.apply_async((self.notes.name, text), queue="serial.fifo",
+                                           MessageGroupId="ada") for text in texts]
+        with self.worker("shop", "--queues", "serial.fifo", "--concurrency", "1"):
+            self.result(sent[-1])
+        self.assertEqual(self.noted(), texts)
 
     def test_the_task_of_a_killed_worker_runs_again(self):
         queue = self.client.queue(f"{PREFIX}crash")
