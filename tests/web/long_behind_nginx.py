@@ -1,4 +1,5 @@
-"""The nginx lines of operations.md, in a real nginx on loopback, with and without a path prefix.
+"""The nginx lines of operations.md, in a real nginx on loopback, with and without a path prefix,
+and with TLS for SQS.
 
 `python3 -m unittest tests.web.long_behind_nginx`, with nginx and chromium on the PATH; .ci/run does
 that.
@@ -7,15 +8,22 @@ that.
 import contextlib
 import http.client
 import re
+import ssl
 import subprocess
 import tempfile
 import unittest
 from pathlib import Path
 
+from raftnet.client import Client
 from raftnet.config import MachineConfig
 from raftnet.localcluster.processes import ROOT, free_ports, port_is_taken, wait_until
+from raftnet.web.certificates import load_context
+from tests.support.secretfiles import secret_file
 from tests.web.page.browser import Browser
 from tests.web.page.whole import Whole
+from tests.web.sqs.awsvariables import aws_variables
+from tests.web.sqs.serving import Served
+from tests.web.sqs.signing import Peer
 
 WAIT_S = 60
 NAME = "queue.example.com"      # only sent as a header
@@ -35,11 +43,24 @@ http {
     uwsgi_temp_path uwsgi;
     scgi_temp_path scgi;
     server {
-        listen 127.0.0.1:%d;
+        listen 127.0.0.1:%d %s;
         %s
     }
 }
 """
+
+
+def start_nginx(case: type[unittest.TestCase], folder: str, lines: str, web_address: str,
+                listen_options: str = "") -> int:
+    """Run nginx in the folder until the tests of the class end, and return its port."""
+    (port,) = free_ports(1)
+    lines = lines.replace("127.0.0.1:8080", web_address)
+    Path(folder, "nginx.conf").write_text(CONFIG % (port, listen_options, lines), "utf-8")
+    nginx = subprocess.Popen(["nginx", "-p", folder, "-c", "nginx.conf", "-e", "stderr"])
+    case.addClassCleanup(nginx.wait, WAIT_S)
+    case.addClassCleanup(nginx.terminate)
+    wait_until(lambda: port_is_taken(f"127.0.0.1:{port}"), WAIT_S, "nginx listens")
+    return port
 
 
 class RootTest(unittest.TestCase):
@@ -57,13 +78,7 @@ class RootTest(unittest.TestCase):
         cls.whole = cls.enterClassContext(Whole(1, "--allowed-host", NAME))
         cls.client = cls.whole.client
         folder = cls.enterClassContext(tempfile.TemporaryDirectory())
-        (cls.port,) = free_ports(1)
-        lines = cls.lines().replace("127.0.0.1:8080", cls.whole.address)
-        Path(folder, "nginx.conf").write_text(CONFIG % (cls.port, lines), "utf-8")
-        nginx = subprocess.Popen(["nginx", "-p", folder, "-c", "nginx.conf", "-e", "stderr"])
-        cls.addClassCleanup(nginx.wait, WAIT_S)
-        cls.addClassCleanup(nginx.terminate)
-        wait_until(lambda: port_is_taken(f"127.0.0.1:{cls.port}"), WAIT_S, "nginx listens")
+        cls.port = start_nginx(cls, folder, cls.lines(), cls.whole.address)
 
     def open(self, method: str, path: str, body: bytes | None = None, **headers: str):
         """Send a request through nginx, and return the response, not yet read."""
@@ -138,6 +153,29 @@ class PrefixTest(RootTest):
 
     def test_a_path_that_only_decodes_to_the_prefix_is_refused(self):
         self.assertEqual(self.open("GET", "%2Fhealthz").status, 400)
+
+
+class SqsOverTlsTest(unittest.TestCase):
+    """nginx terminates TLS for a secured web process, on a port other than 443."""
+
+    @classmethod
+    def setUpClass(cls):
+        cls.served = cls.enterClassContext(Served(1, secret=secret_file()))
+        folder = cls.enterClassContext(tempfile.TemporaryDirectory())
+        load_context(folder, "127.0.0.1", [], lambda _: None)       # creates the two files
+        cls.context = ssl.create_default_context(cafile=Path(folder, "cert.pem"))
+        tls = "ssl_protocols TLSv1.3; ssl_certificate cert.pem; ssl_certificate_key key.pem;\n"
+        cls.port = start_nginx(cls, folder, tls + BLOCKS[0], cls.served.web.address, "ssl")
+
+    def test_a_signed_call_is_accepted_and_the_queue_url_leads_to_the_proxy(self):
+        with Client(self.served.cluster.endpoint) as client:
+            client.create_token("shop")
+        keys, address = aws_variables(self.served, "shop"), f"127.0.0.1:{self.port}"
+        peer = Peer(address, keys["AWS_ACCESS_KEY_ID"] + keys["AWS_SECRET_ACCESS_KEY"],
+                    self.context)
+        self.addCleanup(peer.http.close)
+        self.assertEqual(peer.ok("CreateQueue", QueueName="jobs"),
+                         {"QueueUrl": f"https://{address}/000000000000/jobs"})
 
 
 if __name__ == "__main__":
