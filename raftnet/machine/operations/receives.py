@@ -108,8 +108,6 @@ class Receives:
             self._take_out(queue, [*spent, *(message for message, _ in picked)])
             for message in spent:       # each may let the next message of its group in
                 executor.deliveries.bury_spent(name, queue, message)
-            if spent:       # or else `wake` would serve them only on nodes with an outdated note
-                executor.limits.due.note_first(executor.deliveries.dead_letters_of(name, queue))
             if picked or is_full or not spent or work >= config.page_work_max:
                 break
         if not picked:
