@@ -50,6 +50,7 @@ class Variant:
     with_endings: bool = False              # the workers also send RELEASE and REJECT
     with_jobs: bool = False                 # and use groups, limits, results, topics, schedules
     with_messages: bool = False             # and cancel, promote and list single messages
+    with_receives: bool = False             # and send RECEIVE and SETTLE
     tiny_pages: bool = False                # the nodes page bodies, and their page files fail
     shards: int = 0                         # a sharded store, with its own clients
     loses_shards: bool = False              # which then gives up lost shards
@@ -77,7 +78,7 @@ class Variant:
                 SimulatedCluster(seed, self.nodes, profile=profile, workers=self.workers,
                                  with_tokens=False, with_endings=self.with_endings,
                                  with_jobs=self.with_jobs, with_messages=self.with_messages,
-                                 tiny_pages=self.tiny_pages))
+                                 with_receives=self.with_receives, tiny_pages=self.tiny_pages))
             try:
                 cluster.run(run_ms)
             except AssertionError as error:

@@ -69,8 +69,8 @@ def _whoever_holds_it(life, message_id, delivery):
 
 
 def _to_the_tail(real):
-    def give_back(life, lease, ended_ms, reason, text, delay_ms):
-        return real(life, lease, ended_ms, reason, text, 1 if delay_ms == 0 else delay_ms)
+    def give_back(life, lease, ended_ms, reason, text, delay_ms, *rest):
+        return real(life, lease, ended_ms, reason, text, 1 if delay_ms == 0 else delay_ms, *rest)
     return give_back
 
 
@@ -100,11 +100,11 @@ def _no_dead_letters(real):
 
 
 def _same_pause(real):
-    def give_back(life, lease, ended_ms, reason, text, delay_ms):
+    def give_back(life, lease, ended_ms, reason, text, delay_ms, *rest):
         settings = life._executor.queues.by_name[lease.queue].settings
         if delay_ms is None:
             delay_ms = settings.backoff_ms if settings is not None else 1_000
-        return real(life, lease, ended_ms, reason, text, delay_ms)
+        return real(life, lease, ended_ms, reason, text, delay_ms, *rest)
     return give_back
 
 

@@ -38,6 +38,7 @@ from tools.simulation.network import NetworkProfile, SimulatedNetwork
 from tools.simulation.node import SimulatedNode
 from tools.simulation.operators import SimulatedOperator
 from tools.simulation.pagerules import PageRules
+from tools.simulation.receiveworkers import ReceiveWorker
 from tools.simulation.settling import Settling
 from tools.simulation.trace import Trace
 from tools.simulation.watchers import SimulatedWatcher
@@ -83,7 +84,8 @@ class SimulatedCluster:
     schedules, and wall clocks jump. Unless `with_messages` is false, they then also cancel, promote
     and list single messages. `tiny_pages`: the nodes page almost every body, and their page
     files fail if the profile has any faults. `beside` has a scheduler, network and trace to share.
-    `with_memory`: in some seeds the nodes run short of memory.
+    `with_memory`: in some seeds the nodes run short of memory. `with_receives`: workers with jobs
+    also send RECEIVE and SETTLE; by default in two of five seeds.
     """
 
     def __init__(self, seed: int, count: int = 3, clients: int = 3, profile: Profile | None = None,
@@ -91,7 +93,7 @@ class SimulatedCluster:
                  echo: Callable[[str], None] | None = None, workers: int | None = None,
                  with_tokens: bool = True, with_endings: bool | None = None,
                  with_jobs: bool = False, with_messages: bool = True, tiny_pages: bool = False,
-                 beside=None, with_memory: bool = False):
+                 beside=None, with_memory: bool = False, with_receives: bool | None = None):
         self.seed = seed
         self.has_tiny_pages = tiny_pages
         self.paging_counts: Counter[str] = Counter()        # of all page files
@@ -138,7 +140,10 @@ class SimulatedCluster:
         for address in addresses:
             self.add(Start(address, founders=list(addresses)))
         self.clients = [SimulatedClient(self, number) for number in range(clients)]
-        job_worker = MessageWorker if with_messages else JobWorker
+        if with_receives is None:
+            with_receives = with_messages and seed % 5 in (2, 4)
+        job_worker = (ReceiveWorker if with_receives else MessageWorker if with_messages
+                      else JobWorker)
         worker = job_worker if self.has_jobs else SimulatedWorker
         self.workers = [worker(self, number) for number in range(workers)]
         self.watchers = [SimulatedWatcher(self, number)

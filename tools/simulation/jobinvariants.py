@@ -1,5 +1,5 @@
-"""The invariants of groups, limits, topics and results. Schedules are in tickinvariants.py, and
-cancel and promote in messageinvariants.py.
+"""The invariants of groups, limits, topics and results. Schedules are in tickinvariants.py,
+cancel and promote in messageinvariants.py, and batches and late receipts in receiveinvariants.py.
 
 A real Machine applies each committed entry. Its replies and contents are then checked against the
 promises to users, without the reference model, so a mistake that both share is still found. Equal
@@ -30,6 +30,7 @@ from tools.simulation.observations import (
     held_by,
 )
 from tools.simulation.promises import InvariantError
+from tools.simulation.receiveinvariants import ReceiveInvariants, batched
 from tools.simulation.tickinvariants import TickInvariants
 
 # The counters in `JobInvariants.used`, one for each feature.
@@ -49,6 +50,7 @@ class JobInvariants:
         self.ticks = TickInvariants()
         self.machine = machine
         self._messages = MessageInvariants(machine, self.used)
+        self._receives = ReceiveInvariants(machine, self.used)
         self._requests = Requests()
         self._next_id = 1                                   # ids from this one on are new
         self._delivered: set[tuple[bytes, int]] = set()     # queue, id
@@ -81,7 +83,9 @@ class JobInvariants:
                                if one.did(Operation.KV_PUT, Operation.KV_DELETE)}
         self._messages.check(executed, held, applied, self._touched_keys)
         self._check_copies(self._expected_copies(executed, now_ms, leader), executed, held, given)
-        self._check_groups(held, {(name, number) for name, number, _ in given}, changed)
+        self._check_groups(held, {(name, number) for name, number, _ in given}, changed,
+                           batched(executed))
+        self._receives.check(executed, held)
         self._check_limits(executed, held, changed)
         self._check_waiters(held)
         self._check_results(held, applied)
@@ -167,7 +171,7 @@ class JobInvariants:
     # --- groups
 
     def _check_groups(self, held: list[Held], given: set[tuple[bytes, int]],
-                      changed: set[bytes]) -> None:
+                      changed: set[bytes], in_batches: set[int]) -> None:
         first_given = given - self._delivered
         self._delivered |= given
         members: dict[Group, list[Held]] = defaultdict(list)
@@ -184,7 +188,7 @@ class JobInvariants:
             inside = all_inside[group] = {one.message.id for one in joined if one.state != BEHIND}
             if not inside:
                 self._fail("no message is behind a free group", f"{group} has none inside")
-            if 0 < limit < len(inside) and inside - before:
+            if 0 < limit < len(inside) and inside - before - (in_batches if limit == 1 else set()):
                 self._fail("a group stays within its limit", f"{group} has {sorted(inside)} inside")
             joined.sort(key=lambda one: (one.state == BEHIND, one.message.place))
             waiting = [(one.message.id, one.message.history) for one in joined

@@ -16,6 +16,7 @@ from raftnet.wire import (
     jobs,
     messagecommands,
     queuecommands,
+    receives,
     requests,
     transactions,
 )
@@ -26,7 +27,7 @@ from tools.simulation.promises import InvariantError
 
 CANCELLED, PROMOTED = "cancelled messages", "promoted messages"     # counters in `used`
 _GONE = "a cancelled message is never delivered"
-_RETURNING = (Operation.NACK, Operation.RELEASE, Operation.REJECT)
+_RETURNING = (Operation.NACK, Operation.RELEASE, Operation.REJECT, Operation.SETTLE)
 
 
 class MessageInvariants:
@@ -140,3 +141,6 @@ def _acknowledged(executed: list[Executed]) -> Iterator[int]:
             yield from (number for number, _ in queuecommands.decode_ack(one.command))
         elif one.did(Operation.ACK_WITH):
             yield jobs.decode_ack_with(one.command)[0][0]
+        elif one.did(Operation.SETTLE):
+            settle = receives.decode_settle(one.command)
+            yield from (number for number, _ in settle.receipts if settle.lease_ms is None)

@@ -16,6 +16,8 @@ from tools.simulation.messagepicks import Target
 
 READY, LEASED, DELAYED, BEHIND = "ready", "leased", "delayed", "behind"
 
+Receipts = list[tuple[bytes, int, int]]     # queue, id, delivery
+
 
 class Executed(NamedTuple):
     """A command and its result. Of a transaction, only the commands of a successful one appear."""
@@ -39,9 +41,19 @@ class Executed(NamedTuple):
             return commands.decode_messages(self.payload)
         if self.did(Operation.LEASE):
             return [(one.id, one.message) for one in queueresults.decode_lease_result(self.payload)]
-        if self.did(Operation.LEASE_WITH):
+        if self.did(Operation.LEASE_WITH, Operation.RECEIVE):
             _, leased = queueresults.decode_lease_with_result(self.payload)
             return [(one.id, one.message) for one in leased]
+        return []
+
+    def receipts(self) -> list[tuple[int, int]]:
+        """Return the id and delivery of each message that it leased."""
+        if self.did(Operation.LEASE):
+            return [(one.id, one.delivery)
+                    for one in queueresults.decode_lease_result(self.payload)]
+        if self.did(Operation.LEASE_WITH, Operation.RECEIVE):
+            _, leased = queueresults.decode_lease_with_result(self.payload)
+            return [(one.id, one.delivery) for one in leased]
         return []
 
 
@@ -105,6 +117,14 @@ def held_by(machine: Machine, new_from: int) -> list[Held]:
             held += [Held(name, BEHIND, message) for _, _, message in queue.groups.behind]
     return held + [Held(lease.queue, LEASED, lease.message, lease.deadline_ms)
                    for lease in machine.executor.leases.by_delivery.values()]
+
+
+def receipts_in(machine: Machine) -> tuple[Receipts, Receipts]:
+    """Return the receipts of a machine's leases, and its late receipts."""
+    return (sorted((lease.queue, lease.message.id, delivery)
+                   for delivery, lease in machine.executor.leases.by_delivery.items()),
+            sorted((one.queue, one.message.id, one.message.receipt) for one in held_by(machine, 0)
+                   if one.state == READY and one.message.receipt))
 
 
 def targets_in(machine: Machine) -> list[Target]:

@@ -18,12 +18,13 @@ from raftnet.wire.operations import OPERATION_SINCE, Operation
 from raftnet.wire.queueresults import Outcome
 from raftnet.wire.requests import INTERNAL_SESSION, NO_SESSION
 from raftnet.wire.watches import encode_sizes
+from tools.simulation.referencereceives import encode_received
 from tools.simulation.referencerequest import Result
 from tools.simulation.referencesessions import Kept, ReferenceSessions, Session
 from tools.simulation.referencestate import State
 
 _RECEIPT_OPERATIONS = (Operation.ACK, Operation.NACK, Operation.RELEASE, Operation.REJECT,
-                       Operation.EXTEND, Operation.ACK_WITH)
+                       Operation.EXTEND, Operation.ACK_WITH, Operation.SETTLE)
 _LIST_OPERATIONS = (Operation.EXECUTE, Operation.TRANSACT)
 _ROOM_BYTES_MIN = 1_024     # of a reply
 _LIST_BYTES = 4             # what a list costs beside the results in it
@@ -35,7 +36,7 @@ _READS = (Operation.PEEK, Operation.SIZE, Operation.QUEUES, Operation.DESCRIBE, 
           Operation.INSPECT, Operation.INSPECT_WITH, Operation.DESCRIBE_WITH, Operation.KV_GET,
           Operation.KV_LIST, Operation.TOKENS, Operation.SUBSCRIPTIONS, Operation.SCHEDULES,
           Operation.LIST_MESSAGES, Operation.WAITERS)
-_WAITING = (Operation.DEQUEUE, Operation.LEASE, Operation.LEASE_WITH)
+_WAITING = (Operation.DEQUEUE, Operation.LEASE, Operation.LEASE_WITH, Operation.RECEIVE)
 
 
 @dataclass(slots=True)
@@ -201,6 +202,11 @@ class Reference:
         operation = self._operation(piece)
         if status != Status.OK:
             return result
+        if operation == Operation.RECEIVE:      # a lease that has resumed is in it again
+            now_ms, received = queueresults.decode_lease_with_result(payload)
+            active = [lease for one in received if (lease := self.state.find(one.id, one.delivery))]
+            return (status, encode_received(now_ms, active)) if active else (
+                int(Status.CANCELLED), b"")
         if operation == Operation.LEASE_WITH:
             now_ms, leases = queueresults.decode_lease_with_result(payload)
             rows = [(leased.id, leased.delivery, leased.deliveries, leased.sent_ms, leased.message,

@@ -144,7 +144,7 @@ class ReferenceEnqueues(ReferenceQueues):
         for _ in range(allowed):
             self.make(name)
             oldest = (min(ready, key=lambda message: message.place) if ready else
-                      min(behind, key=lambda one: (one.group != group, one.group, one.place)))
+                      min(behind, key=lambda one: (one.group != group, one.group, one.rank)))
             (ready or behind).remove(oldest)
             self.fail(name, oldest, b"dead")
             self.bury(name, dead, oldest, self.event(oldest, Reason.OVERFLOW))

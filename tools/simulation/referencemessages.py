@@ -41,7 +41,7 @@ class Located(NamedTuple):
         """The cursor of a page that ends with this message."""
         message = self.message
         if self.state == State.BEHIND:
-            return Position(self.state, 0, message.place, message.group)
+            return Position(self.state, 0, message.rank, message.group)
         if self.state == State.READY:
             return Position(self.state, message.priority, message.place)
         return Position(self.state, self.lease.delivery if self.lease else self.due_ms,
@@ -197,6 +197,6 @@ def _encode_row(one: Located, query: Query) -> bytes:
     return listings.encode_row(
         (m.id, m.priority, m.deliveries, m.expires_ms, m.origin, history,
          m.body[:query.body_bytes_max]),
-        (m.sent_ms, one.state, m.place, len(m.body), one.due_ms,
+        (m.sent_ms, one.state, one.position.place, len(m.body), one.due_ms,
          *((lease.delivery, lease.taken_ms) if lease else (0, 0))),
         lease.consumer if lease else b"", m.tags)

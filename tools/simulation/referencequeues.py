@@ -42,6 +42,13 @@ class Message:
     inside: bool = False        # it has one of the places of its group
     retrying: bool = False      # its current or last delay followed a delivery
     waiting: bool = False       # that delivery ended with a RELEASE, since state version 5
+    receipt: int = 0            # its last delivery, if that had the option LATE and still counts
+    turn: int = 0               # its order in its group, from a batch until it is ready again
+
+    @property
+    def rank(self) -> int:
+        """Its order among the messages that are behind in its group."""
+        return self.turn or self.place
 
     @property
     def tags(self) -> bytes:
@@ -78,6 +85,7 @@ class Wait:
     lease_ms: int = 0
     consumer: bytes = b""
     tells_sent: bool = False    # a lease, with the newer form of result
+    options: int = 0            # of a RECEIVE
 
 
 class Known(NamedTuple):
@@ -97,7 +105,7 @@ class Queue:
     delayed: list[tuple[int, Message]] = field(default_factory=list)    # (due ms, message)
     settings: dict[int, int | bytes] | None = None                      # None: never configured
     dedup: dict[bytes, Known] = field(default_factory=dict)
-    behind: list[Message] = field(default_factory=list)     # of all groups, in order of joining
+    behind: list[Message] = field(default_factory=list)     # of all groups, in any order
     free_ns: int = 0                                        # the state of its rate
 
 
@@ -283,7 +291,7 @@ class ReferenceQueues(ReferenceKeys):
         queue = self.make(name)
         if not message.group or message.inside or message.origin:
             queue.ready.append(message)
-        elif self._has_place(name, message.group) and not self._behind(name, message.group):
+        elif self._has_place(name, message.group) and not self.behind(name, message.group):
             queue.ready.append(replace(message, inside=True))
         else:
             queue.behind.append(message)
@@ -292,18 +300,30 @@ class ReferenceQueues(ReferenceKeys):
         limit = self.setting(name, Setting.GROUP_LIMIT)
         return not limit or self.groups(name).count(group) < limit
 
-    def _behind(self, name: bytes, group: bytes) -> list[Message]:
-        return [message for message in self.queue(name).behind if message.group == group]
+    def behind(self, name: bytes, group: bytes) -> list[Message]:
+        """Return the messages that wait for their turn in a group, in order."""
+        return sorted((message for message in self.queue(name).behind if message.group == group),
+                      key=lambda message: message.rank)
+
+    def _rejoin(self, name: bytes, message: Message) -> None:
+        """Put a message that returns from a batch behind. That frees its place in the group."""
+        self.make(name).behind.append(replace(message, inside=False))
+        self._let_in(name, message.group)
+
+    def _let_in(self, name: bytes, group: bytes) -> None:
+        queue = self.queues[name]
+        for following in self.behind(name, group)[:2]:
+            if self._has_place(name, group):
+                queue.behind.remove(following)
+                queue.ready.append(replace(following, place=self.number(), inside=True, turn=0))
 
     def _leave(self, name: bytes, message: Message, state: bytes, text: bytes) -> None:
         """Store the outcome of a message that was removed, and let up to two of its group in."""
-        key, queue = jobs.job_key(name, message.id), self.queues[name]
+        key = jobs.job_key(name, message.id)
         if message.keep_ms and not message.origin and self.item(key) is not None:
             self.put_key(key, state + b"\n" + text if text else state, message.keep_ms)
-        for following in self._behind(name, message.group)[:2] if message.inside else ():
-            if self._has_place(name, message.group):
-                queue.behind.remove(following)
-                queue.ready.append(replace(following, place=self.number(), inside=True))
+        if message.inside:
+            self._let_in(name, message.group)
 
     def complete(self, name: bytes, message: Message, how: str, state: bytes = b"done",
                  result: bytes = b"") -> None:
@@ -334,16 +354,16 @@ class ReferenceQueues(ReferenceKeys):
             del history[1]
         return tuple(history)
 
-    def bury(self, name: bytes, dead: bytes, message: Message, event: Event) -> None:
+    def bury(self, name: bytes, dead: bytes, message: Message, event: Event | None) -> None:
         """A message of the queue `name` becomes a dead letter, however full their queue is."""
         self.move(dead, message, message.origin or name, event)
 
-    def move(self, to: bytes, message: Message, origin: bytes, event: Event) -> None:
+    def move(self, to: bytes, message: Message, origin: bytes, event: Event | None) -> None:
         """To the end of another queue, as if it were new there, but for its id and history."""
         ttl_ms = self.setting(to, Setting.TTL_MS)
         message = replace(message, place=self.number(), deliveries=0, origin=origin, inside=False,
-                          expires_ms=self.now_ms + ttl_ms if ttl_ms else 0,
-                          history=self.with_event(message, event))
+                          expires_ms=self.now_ms + ttl_ms if ttl_ms else 0, receipt=0, turn=0,
+                          history=self.with_event(message, event) if event else message.history)
         if origin:
             self.make(to).ready.append(message)
         else:
@@ -361,10 +381,12 @@ class ReferenceQueues(ReferenceKeys):
 
     # --- deliveries
 
-    def lease(self, name: bytes, message: Message, lease_ms: int, consumer: bytes) -> Lease:
+    def lease(self, name: bytes, message: Message, lease_ms: int, consumer: bytes,
+              receipt: int = 0, turn: int = 0) -> Lease:
         """Begin a delivery of a message that was taken out of the queue."""
-        lease = Lease(replace(message, deliveries=message.deliveries + 1), name, self.next_delivery,
-                      self.now_ms + lease_ms, self.now_ms, consumer)
+        message = replace(message, deliveries=message.deliveries + 1, receipt=receipt, turn=turn)
+        lease = Lease(message, name, self.next_delivery, self.now_ms + lease_ms, self.now_ms,
+                      consumer)
         self.next_delivery += 1
         self.add_credit(name, -1)
         self.leases[lease.delivery] = lease
@@ -396,16 +418,19 @@ class ReferenceQueues(ReferenceKeys):
         return Outcome.DONE
 
     def give_back(self, lease: Lease, ended_ms: int, reason: Reason, text: bytes,
-                  delay_ms: int | None) -> Outcome:
+                  delay_ms: int | None, is_late: bool = False) -> Outcome:
         """A delivery ended without success: the message is ready again at its old place, or later;
-        or it is a dead letter; or its time has ended meanwhile."""
-        name, message = lease.queue, lease.message
+        or it is a dead letter; or its time has ended meanwhile. `is_late`: the option LATE, if the
+        lease has it, applies to this end."""
+        name = lease.queue
+        message = lease.message if is_late else replace(lease.message, receipt=0)
         del self.leases[lease.delivery]
         self.make(name)
         event = Event(lease.taken_ms, ended_ms, self.index, message.deliveries, int(reason),
                       lease.consumer, text)
         dead, limit = self.dead_letters_of(name), self.setting(name, Setting.DELIVERY_LIMIT)
-        if dead and (reason == Reason.REJECTED or 0 < limit <= message.deliveries):
+        if dead and (reason == Reason.REJECTED or 0 < limit <= message.deliveries
+                     and not message.receipt):
             self.fail(name, message, b"dead", text)
             self.bury(name, dead, message, event)
             return Outcome.DEAD_LETTERED
@@ -419,12 +444,14 @@ class ReferenceQueues(ReferenceKeys):
         """End a delivery without counting it or recording an event."""
         del self.leases[lease.delivery]
         message = replace(lease.message, deliveries=lease.message.deliveries - 1, released=True,
-                          waiting=self.state_version >= 5)
+                          waiting=self.state_version >= 5, receipt=0)
         return self.come_back(lease.queue, message, delay_ms)
 
     def come_back(self, name: bytes, message: Message, delay_ms: int) -> Outcome:
         """Return a message to its queue, now or after a delay, unless its time to live is over."""
         queue = self.make(name)
+        if message.turn:        # a batch leaves no late receipt, and a dead letter is in no group
+            message = replace(message, receipt=0, turn=0 if message.origin else message.turn)
         if 0 < message.expires_ms <= self.now_ms:
             self.time_out(name, message)
         elif delay_ms:
@@ -434,6 +461,8 @@ class ReferenceQueues(ReferenceKeys):
                 message = replace(message, place=self.number())     # as the machine marks a retry
             # Its time may end before: then that is the end of the delay.
             queue.delayed.append((min(due_ms, message.expires_ms or due_ms), message))
+        elif message.turn:
+            self._rejoin(name, message)
         else:
             queue.ready.append(message)
         return Outcome.DONE
@@ -444,7 +473,7 @@ class ReferenceQueues(ReferenceKeys):
         """What is due by now, at most so many of each kind with one entry, by time and number."""
         for lease in self.first_due((lease.deadline_ms, lease.delivery, lease)
                                     for lease in self.leases.values()):
-            self.give_back(lease, lease.deadline_ms, Reason.LEASE_EXPIRED, b"", 0)
+            self.give_back(lease, lease.deadline_ms, Reason.LEASE_EXPIRED, b"", 0, is_late=True)
         for name, message in self.first_due(
                 (due_ms, message.place, (name, message))
                 for name, queue in self.queues.items() for due_ms, message in queue.delayed):
@@ -492,6 +521,8 @@ class ReferenceQueues(ReferenceKeys):
         queue.delayed = [one for one in queue.delayed if one[1].id != message.id]
         if 0 < message.expires_ms <= self.now_ms:
             self.time_out(name, message)
+        elif message.turn:
+            self._rejoin(name, replace(message, place=self.number()))
         else:
             self._join(name, replace(message, place=self.number()))
 

@@ -46,7 +46,7 @@ def _without_messages(piece: bytes, result: Result) -> Result:
     """That of a LEASE tells only which deliveries it gave."""
     status, payload = result
     operation = piece[0] if piece and status == Status.OK else 0
-    if operation in (Operation.LEASE, Operation.LEASE_WITH):
+    if operation in (Operation.LEASE, Operation.LEASE_WITH, Operation.RECEIVE):
         return status, REFERENCE
     if operation in (Operation.EXECUTE, Operation.TRANSACT):
         inner = (commands.decode_execute(piece) if operation == Operation.EXECUTE

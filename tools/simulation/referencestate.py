@@ -15,9 +15,10 @@ from raftnet.wire.queueresults import Description, DescriptionWith, Outcome, Rea
 from raftnet.wire.transactions import KeyCondition, QueueCondition, TransactCondition
 from tools.simulation.referencemessages import ReferenceMessages
 from tools.simulation.referencequeues import RETURNED_BYTES, Lease, Message, Queue
+from tools.simulation.referencereceives import ReferenceReceives
 from tools.simulation.referencerequest import EMPTY, OK, REPLY_FULL, Prepared, Result, over_limit
 from tools.simulation.referenceschedules import ReferenceSchedules
-from tools.simulation.referencetakes import COUNT_TEXT, ReferenceTakes, encode_messages
+from tools.simulation.referencetakes import COUNT_TEXT, encode_messages
 from tools.simulation.referencetokens import ReferenceTokens
 
 _SEEN_PER_MOVED = 10        # messages that a REDRIVE looks at for each that it may move
@@ -26,7 +27,7 @@ _QUEUES_BYTES, _QUEUES_EACH_BYTES = 4, 9            # that of QUEUES, and for ea
 _GROUPS_SINCE = _INDEXED_SINCE = 4      # version of the replicated state
 
 
-class State(ReferenceSchedules, ReferenceTakes, ReferenceMessages, ReferenceTokens):
+class State(ReferenceSchedules, ReferenceReceives, ReferenceMessages, ReferenceTokens):
     """Queues, keys, topics, schedules and tokens."""
 
     # --- decode and check
@@ -59,6 +60,8 @@ class State(ReferenceSchedules, ReferenceTakes, ReferenceMessages, ReferenceToke
             Operation.LEASES: self._prepare_leases,
             Operation.INSPECT: self._prepare_inspect,
             Operation.LEASE_WITH: self.prepare_take,
+            Operation.RECEIVE: self.prepare_take,
+            Operation.SETTLE: self.prepare_settle,
             Operation.INSPECT_WITH: self._prepare_inspect_with,
             Operation.CANCEL_MESSAGES: self.prepare_ids,
             Operation.PROMOTE: self.prepare_ids,
@@ -192,7 +195,7 @@ class State(ReferenceSchedules, ReferenceTakes, ReferenceMessages, ReferenceToke
             queue = self.make(name)
             leases = self.leased(name) if leased else []
             delayed = sorted(queue.delayed, key=lambda one: (one[0], one[1].place))
-            removable = (sorted(queue.behind, key=lambda m: (m.group, m.place))
+            removable = (sorted(queue.behind, key=lambda m: (m.group, m.rank))
                          + sorted(queue.ready, key=lambda m: m.place)
                          + [message for _, message in delayed] + [one.message for one in leases])
             removed = removable[:min(limit, self.moves)]

@@ -4,7 +4,7 @@ code with raftnet/machine."""
 from collections import Counter
 
 from raftnet.config import MachineConfig, WireConfig
-from raftnet.wire import commands, queuecommands, queueresults
+from raftnet.wire import commands, queuecommands, queueresults, receives
 from raftnet.wire.operations import Operation
 from raftnet.wire.queuecommands import Setting
 from raftnet.wire.queueresults import Bound, Outcome
@@ -27,7 +27,7 @@ from tools.simulation.referencerequest import (
 COUNT_TEXT = b"count: 1 to dequeue_count_max"
 _WAIT_TEXT = b"a wait is alone in its request and has a session"
 _LEASED_BYTES = 24          # the room that a leased message takes beside its bytes
-_TOLD_BYTES = 36            # the same in the result of a LEASE_WITH
+TOLD_BYTES = 36             # the same in the result of a LEASE_WITH
 _MS_NS = 10**6
 _DAY_NS = 24 * 3600 * 10**9
 _EARLY_MS = 100             # a delivery may be so much ahead of the rate
@@ -41,7 +41,7 @@ class ReferenceTakes(ReferenceQueues):
         self._served = Counter[int]()       # by entry: the messages that count against its bound
 
     def prepare_take(self, command: bytes) -> Prepared:
-        """Prepare a DEQUEUE, LEASE or LEASE_WITH that may not wait."""
+        """Prepare a DEQUEUE or a lease of any form that may not wait."""
         wait, wait_ms = self._decode(command)
         if text := _WAIT_TEXT if wait_ms else self._why_invalid(command, wait, wait_ms):
             return over_limit(text)
@@ -49,11 +49,11 @@ class ReferenceTakes(ReferenceQueues):
         def lease() -> Result:
             if self.queue(wait.queue).ready and not self.moves:
                 return REPLY_FULL
-            result, given = self._fetch(wait, min(wait.count, self.moves))
-            self.moves -= given
+            result, work = self.fetch(wait, min(wait.count, self.moves))
+            self.moves = max(0, self.moves - work)
             return result
         return OK, ((lambda: self.with_all_room(lease)) if wait.lease_ms
-                    else lambda: self._fetch(wait, wait.count)[0])
+                    else lambda: self.fetch(wait, wait.count)[0])
 
     def take_or_wait(self, command: bytes, session: bytes, first: int) -> Result | None:
         """Execute such a command that is alone in its request. Returns None if it now waits."""
@@ -65,8 +65,8 @@ class ReferenceTakes(ReferenceQueues):
             return self.text(*over_limit(text))
         if self.may_give(wait):
             if wait.lease_ms:
-                return self.with_all_room(lambda: self._fetch(wait, wait.count)[0])
-            return self._fetch(wait, wait.count)[0]
+                return self.with_all_room(lambda: self.fetch(wait, wait.count)[0])
+            return self.fetch(wait, wait.count)[0]
         if len(self.waits) >= self.config.waiters_max:
             return self.text(*over_limit(b"waiters_max"))
         wait.session, wait.first = session, first
@@ -76,13 +76,15 @@ class ReferenceTakes(ReferenceQueues):
 
     def _decode(self, command: bytes) -> tuple[Wait, int]:
         """Return what the command asks for, and how long it would wait."""
-        lease_ms, consumer = 0, b""
+        lease_ms, consumer, options = 0, b"", 0
         if command[0] == Operation.DEQUEUE:
             name, count, wait_ms = commands.decode_dequeue(command)
+        elif command[0] == Operation.RECEIVE:
+            name, count, wait_ms, lease_ms, consumer, options = receives.decode_receive(command)
         else:
             name, count, wait_ms, lease_ms, consumer = queuecommands.decode_lease(command)
         return Wait(b"", 0, self.now_ms + wait_ms, name, count, lease_ms, consumer,
-                    command[0] == Operation.LEASE_WITH), wait_ms
+                    command[0] == Operation.LEASE_WITH, options), wait_ms
 
     def _why_invalid(self, command: bytes, wait: Wait, wait_ms: int) -> bytes:
         if not 1 <= wait.count <= self.config.dequeue_count_max:
@@ -109,6 +111,23 @@ class ReferenceTakes(ReferenceQueues):
         """Return whether a dequeue or lease may get a message now."""
         return (bool(self.queue(wait.queue).ready)
                 and self.bound(wait.queue, wait.lease_ms > 0) == Bound.NONE)
+
+    def leasable(self, name: bytes, count: int) -> int:
+        """Return how many of `count` messages all limits allow the queue to lease now."""
+        count = min(count, self.credit(name), self.config.leases_max - len(self.leases))
+        if most := self.setting(name, Setting.LEASED_MAX):
+            count = min(count, most - len(self.leased(name)))
+        if rate := self.setting(name, Setting.RATE_PER_DAY):
+            first_ns = max(self.queue(name).free_ns, self.now_ms * _MS_NS)
+            count = sum(first_ns + earlier * -(-_DAY_NS // rate)
+                        <= (self.now_ms + _EARLY_MS) * _MS_NS for earlier in range(count))
+        return count
+
+    def count_in_rate(self, name: bytes) -> None:
+        """Let one delivery use up an interval of the queue's rate."""
+        if rate := self.setting(name, Setting.RATE_PER_DAY):
+            queue = self.queues[name]
+            queue.free_ns = max(queue.free_ns, self.now_ms * _MS_NS) + -(-_DAY_NS // rate)
 
     def _allowed_from_ms(self, name: bytes) -> int:
         """Return the first time at which the queue's rate allows a delivery."""
@@ -140,7 +159,7 @@ class ReferenceTakes(ReferenceQueues):
 
     # --- deliveries
 
-    def _fetch(self, wait: Wait, count: int) -> tuple[Result, int]:
+    def fetch(self, wait: Wait, count: int) -> tuple[Result, int]:
         """Take up to `count` messages, one at a time. Returns the result and their number."""
         name = wait.queue
         if not self.may_give(wait):
@@ -151,7 +170,7 @@ class ReferenceTakes(ReferenceQueues):
                 return over_limit(b"leases_max"), 0
         elif self.setting(name, Setting.LEASED_MAX):
             count = min(count, self.setting(name, Setting.LEASED_MAX) - len(self.leased(name)))
-        overhead = (_TOLD_BYTES if wait.tells_sent else _LEASED_BYTES if wait.lease_ms
+        overhead = (TOLD_BYTES if wait.tells_sent else _LEASED_BYTES if wait.lease_ms
                     else RETURNED_BYTES)
         taken: list[Message] = []
         leases: list[Lease] = []
@@ -160,10 +179,8 @@ class ReferenceTakes(ReferenceQueues):
             if not self.spend(message.size + overhead):
                 break
             taken.append(message)
-            queue = self.make(name)
-            queue.ready.remove(message)
-            if rate := self.setting(name, Setting.RATE_PER_DAY):
-                queue.free_ns = max(queue.free_ns, self.now_ms * _MS_NS) + -(-_DAY_NS // rate)
+            self.make(name).ready.remove(message)
+            self.count_in_rate(name)
             if wait.lease_ms:
                 leases.append(self.lease(name, message, wait.lease_ms, wait.consumer))
             else:
@@ -195,18 +212,24 @@ class ReferenceTakes(ReferenceQueues):
             self.end_wait(wait, EMPTY)
 
     def serve(self) -> None:
-        """Serve the waiters of the queues that have changed."""
-        for name in dict.fromkeys(self.touched):
-            if not self.waiting(name):
-                continue
-            if (self.groups(name) or self.setting(name, Setting.LEASED_MAX)
-                    or self.setting(name, Setting.RATE_PER_DAY) or self.allowance.few):
-                self._serve_some(name)
-            else:
-                while self.waiting(name) and self.may_give(self.waiting(name)[0]):
-                    self._serve_first(name)
-        self.touched = []
+        """Serve the waiters of the queues that have changed. The queues that get dead letters from
+        a RECEIVE that is served follow in another round."""
+        while self.touched:
+            names, self.touched = dict.fromkeys(self.touched), []
+            for name in names:
+                if self.waiting(name) and self.queue(name).ready:
+                    self._serve_queue(name)
+                    self.touched = [other for other in self.touched if other != name]
         self.settle()
+
+    def _serve_queue(self, name: bytes) -> None:
+        """Serve all waiters that can be served, or only some if the work may be large."""
+        if not (self.groups(name) or self.setting(name, Setting.LEASED_MAX)
+                or self.setting(name, Setting.RATE_PER_DAY) or self.allowance.few):
+            while (waits := self.waiting(name)) and self.may_give(waits[0]) and (
+                    not waits[0].options):
+                self._serve_first(name)
+        self._serve_some(name)
 
     def wake(self) -> None:
         """Serve the waiters whose time has come."""
@@ -225,10 +248,10 @@ class ReferenceTakes(ReferenceQueues):
         wait = self.waiting(name)[0]
         room = self.room                # it has a reply of its own
         self.room = self.result_bytes_max if wait.lease_ms else self.stored_room
-        result, given = self._fetch(wait, wait.count)
+        result, work = self.fetch(wait, wait.count)
         self.end_wait(wait, self.explained(result))
         self.room = room
-        return given
+        return work
 
 
 def encode_messages(messages: list[Message]) -> bytes:

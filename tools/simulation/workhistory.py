@@ -35,7 +35,7 @@ _CONSERVATION = "work conservation"
 _REGISTER = "key-value register"
 _KEY_OPERATIONS = (Operation.KV_GET, Operation.KV_PUT, Operation.KV_DELETE, Operation.KV_LIST)
 _MESSAGE_OPERATIONS = (Operation.DEQUEUE, Operation.PEEK, Operation.LEASE, Operation.INSPECT,
-                       Operation.LEASE_WITH, Operation.INSPECT_WITH)
+                       Operation.LEASE_WITH, Operation.INSPECT_WITH, Operation.RECEIVE)
 _NODE_LIMIT = 1_000
 
 
@@ -294,6 +294,7 @@ def _ids_in(operation: int, payload: bytes) -> list[int]:
         Operation.LEASE: queueresults.decode_lease_result,
         Operation.INSPECT: lambda data: queueresults.decode_inspect_result(data)[1],
         Operation.LEASE_WITH: lambda data: queueresults.decode_lease_with_result(data)[1],
+        Operation.RECEIVE: lambda data: queueresults.decode_lease_with_result(data)[1],
         Operation.INSPECT_WITH: lambda data: queueresults.decode_inspect_with_result(data)[1]}
     return [found[0] for found in decode.get(operation, commands.decode_messages)(payload)]
 
