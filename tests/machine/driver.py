@@ -39,7 +39,8 @@ def state_of(machine: Machine) -> tuple:
 def fields_of(message: Message) -> tuple:
     """All of a message."""
     return (message.place, message.id, bytes(message.body), message.priority, message.deliveries,
-            message.expires_ms, message.origin, message.history, message.sent_ms, message.tags)
+            message.expires_ms, message.origin, message.history, message.sent_ms, message.tags,
+            message.receipt, message.turn)
 
 
 def ready_of(queue: Queue) -> list[tuple]:
@@ -48,8 +49,8 @@ def ready_of(queue: Queue) -> list[tuple]:
     found = []
     for priority in sorted(levels, reverse=True):
         level = levels[priority]
-        here = [(place, place, body, priority, 0, 0, b"", (), queue.sent_ms(place, priority), b"")
-                for place, body in zip(level.ids, map(bytes, level.messages))]
+        here = [(place, place, body, priority, 0, 0, b"", (), queue.sent_ms(place, priority), b"",
+                 0, 0) for place, body in zip(level.ids, map(bytes, level.messages))]
         here += [fields_of(message) for message in special_of(level)]
         assert len({fields[0] for fields in here}) == len(here), "two messages at one place"
         assert here or not priority, "a level without messages"
@@ -156,6 +157,9 @@ class MachineCase(unittest.TestCase):
         self.assertEqual(at_queues, len(executor.waits.pending))
         self.assertEqual(len(executor.leases.by_delivery), sum(
             len(queue.leased or ()) for queue in executor.queues.by_name.values()))
+        self.assertEqual(dict(executor.leases.held_groups), Counter(
+            (lease.queue, lease.message.group) for lease in executor.leases.by_delivery.values()
+            if lease.message.turn))
         queues = executor.queues.by_name.values()
         self.assertEqual(executor.dedup_count, sum(len(queue.dedup or ()) for queue in queues))
         self.assertEqual(executor.configured, sum(queue.settings is not None for queue in queues))

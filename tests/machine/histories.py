@@ -10,7 +10,7 @@ from raftnet.wire.kvcommands import Condition, ConditionKind
 from raftnet.wire.transactions import KeyCondition, LeasedCondition, QueueCondition
 from tests.machine.driver import MachineCase
 from tools.simulation.messagepicks import MessagePicks, Target
-from tools.simulation.observations import targets_in
+from tools.simulation.observations import Receipts, receipts_in, targets_in
 
 NEVER_MS = 10**15           # sessions expire later than anything here
 QUEUES = (b"a", b"b", b"c", b"a.dead", b"b.dead", b"x" * 252)
@@ -29,6 +29,7 @@ class Seen(NamedTuple):
     unknown: tuple[int, int]        # a receipt that nobody has yet
     version: int
     targets: Callable[[], list[Target]]
+    settled: Callable[[], tuple[Receipts, Receipts]]    # of leases, and late ones
 
 
 def seen_in(machine: Machine) -> Seen:
@@ -36,7 +37,7 @@ def seen_in(machine: Machine) -> Seen:
     return Seen([(lease.message.id, delivery)
                  for delivery, lease in sorted(executor.leases.by_delivery.items())],
                 (executor.next_message_id, executor.leases.next_delivery), executor.kv.version,
-                lambda: targets_in(machine))
+                lambda: targets_in(machine), lambda: receipts_in(machine))
 
 
 class Work:

@@ -13,7 +13,7 @@ from raftnet.config import MachineConfig, WireConfig
 from raftnet.machine.machine import Applied, Machine
 from raftnet.machine.snapshot.state import encode_state
 from raftnet.raft.entry import Entry, EntryKind, encode_entry
-from raftnet.wire import commands, queuecommands, requests
+from raftnet.wire import commands, queuecommands, receives, requests
 from raftnet.wire.commands import Status
 from raftnet.wire.operations import STATE_VERSION
 from raftnet.wire.queuecommands import Setting
@@ -23,6 +23,7 @@ from raftnet.wire.transactions import decode_aborted_result
 from tests.machine.driver import A, B, C, contents_of
 from tests.machine.histories import NEVER_MS, HistoryCase, Seen, Work
 from tests.machine.jobhistories import JobHistoryCase
+from tests.machine.receivehistories import ReceiveHistoryCase
 from tests.machine.snapshot.test_state import copy_of
 from tests.thorough import only_thorough, runs
 from tools.simulation.jobinvariants import JobInvariants
@@ -35,7 +36,7 @@ def fields_of(message: Message) -> tuple:
     """As driver.fields_of tells of a machine's."""
     return (message.place, message.id, message.body, message.priority, message.deliveries,
             message.expires_ms, message.origin, message.history, message.sent_ms,
-            message.tags)
+            message.tags, message.receipt, message.turn)
 
 
 def contents_of_model(model: Reference) -> tuple:
@@ -53,7 +54,7 @@ def contents_of_model(model: Reference) -> tuple:
             sorted((key, *value[:2]) for key, value in queue.dedup.items()),
             [wait.session for wait in state.waiting(name)], sum(len(m.body) for m in ready),
             sum(len(m.body) for m in state.held(name)) - sum(len(m.body) for m in ready),
-            [fields_of(m) for m in sorted(queue.behind, key=lambda m: m.group)],
+            [fields_of(m) for m in sorted(queue.behind, key=lambda m: (m.group, m.rank))],
             Counter(state.groups(name)), queue.free_ns, tuple(state.subscribers(name))))
     return (queues, sorted((key, item.value, item.version, item.expires_ms)
                            for key, item in state.keys.items()), state.version,
@@ -87,7 +88,11 @@ def seen_in_model(model: Reference) -> Seen:
     return Seen([(lease.message.id, delivery) for delivery, lease in sorted(state.leases.items())],
                 (state.next_number, state.next_delivery), state.version,
                 lambda: [Target(name, one.state, one.message.id)
-                         for name in state.queues for one in state.located(name)])
+                         for name in state.queues for one in state.located(name)],
+                lambda: ([(one.queue, one.message.id, one.delivery)
+                          for one in state.leases.values()],
+                         [(name, m.id, m.receipt) for name, queue in state.queues.items()
+                          for m in queue.ready if m.receipt]))
 
 
 class RandomWorkTest(HistoryCase):
@@ -303,6 +308,47 @@ class RandomThrottleTest(RandomJobsTest):
                 commands.encode_enqueue(b"a", [b"m"] * 2),
                 queuecommands.encode_configure(b"a", {Setting.MESSAGES_MAX: 0})]))
         return bodies
+
+
+class RandomReceivesTest(ReceiveHistoryCase, RandomJobsTest):
+    """The same with batches and late receipts."""
+
+    seeds = runs(1, 4, longest=30)
+    test_a_removed_rate_does_not_change_the_order_in_which_queues_are_served = None
+
+    def test_a_new_dead_letter_is_served_after_the_queues_that_were_due(self):
+        self.limits = self.limits | {"served_per_entry_max": 100}
+        self.begin(0)
+        names = (b"x", b"x.dead", b"y")
+        for name in names:
+            self.do(queuecommands.encode_configure(name, {Setting.RATE_PER_DAY: 86_400,
+                                                          Setting.DELIVERY_LIMIT: 1}),
+                    commands.encode_enqueue(name, [b"1", b"2"]))
+        self.do(receives.encode_receive(b"x", 1, 0, 10, b"", receives.LATE),
+                *map(commands.encode_dequeue, names[1:]))
+        for session, name in zip((A, B, C), names, strict=True):
+            self.ask(session, 1, receives.encode_receive(name, 1, 9_000, 50, b"", receives.LATE))
+        self.apply(at=20)       # the lease expires before the rate allows a delivery
+        self.do(queuecommands.encode_purge(b"x.dead", 1))
+        self.loaded = copy_of(self.machine)
+        self.apply(at=2_000)
+        self.assertEqual([session for session, _ in self.told], [A, C, B])
+
+    def test_the_commands_are_unknown_before_state_version_5(self):
+        work = self.begin(2)
+        self.invariants.machine.state_version = self.machine.state_version = self.model.version = 4
+        self.loaded = None
+        for _ in range(40):
+            self.step(work)
+        self.assertEqual(self.do(work._receive(b"a"), work._settle(b"a")),
+                         [(Status.UNKNOWN, b"")] * 2)
+
+
+class RandomThrottledReceivesTest(ReceiveHistoryCase, RandomThrottleTest):
+    """The same with batches and late receipts, while memory is short."""
+
+    seeds = runs(1, 2, longest=30)
+    limits = ReceiveHistoryCase.limits | {"dedup_ids_max": 30, "page_work_max": 2}
 
 
 if __name__ == "__main__":

@@ -256,9 +256,9 @@ class RandomEventsTest(HistoryCase):
         moved = set()
         at, end = Message.at, transactions.end
 
-        def counted(message, place, ready_ms):
+        def counted(message, place, *rest):
             moved.add(place)
-            return at(message, place, ready_ms)
+            return at(message, place, *rest)
 
         def undone(executor, counters, undo):
             end(executor, counters, undo)

@@ -23,6 +23,7 @@ from tests.machine import test_random_work
 from tests.machine.histories import QUEUES, HistoryCase
 from tests.machine.jobhistories import JobHistoryCase
 from tests.machine.paging.test_paging import Scratch, new_pager
+from tests.machine.receivehistories import ReceiveHistoryCase
 from tests.machine.snapshot.test_page_references import copy_with_pages
 from tests.machine.snapshot.test_state import copy_of
 from tests.machine.test_version_3 import begin_version
@@ -196,6 +197,16 @@ class JobTwinsTest(TwinsTest, JobHistoryCase):
     """The same with groups, limits, results, topics and schedules."""
 
     test_older_state_versions_and_upgrades = None       # they lack these features
+
+
+class ReceiveTwinsTest(TwinsTest, ReceiveHistoryCase):
+    """The same with batches and late receipts."""
+
+    seeds = runs(1, 2, longest=40)
+
+    @only_thorough
+    def test_older_state_versions_and_upgrades(self):
+        self.run_histories(4, 5)
 
 
 class ReferenceTest(JobHistoryCase, test_random_work.RandomWorkTest):

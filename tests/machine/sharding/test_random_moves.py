@@ -34,6 +34,7 @@ from raftnet.wire.slots import (
 from tests.machine.driver import contents_of
 from tests.machine.histories import KEYS, NEVER_MS, QUEUES
 from tests.machine.jobhistories import JOB_LIMITS, TOPIC, JobHistoryCase
+from tests.machine.receivehistories import ReceiveHistoryCase
 from tests.machine.sharding.shardcase import (
     EMPTY_PARCEL_BYTES,
     apply,
@@ -57,7 +58,8 @@ LATER = MachineConfig(session_expiry_ms=NEVER_MS, **{name: JOB_LIMITS[name] for 
     "overflow_extra_bytes", "subscribers_max", "schedule_message_bytes_max")})
 # Their results contain times, log indexes or places. The comparison of the states covers those.
 WITH_TIMES = {Operation.LEASE_WITH, Operation.LEASES, Operation.INSPECT, Operation.INSPECT_WITH,
-              Operation.KV_GET, Operation.WAITERS, Operation.SCHEDULES, Operation.REDRIVE_WITH}
+              Operation.KV_GET, Operation.WAITERS, Operation.SCHEDULES, Operation.REDRIVE_WITH,
+              Operation.RECEIVE}
 
 
 def pieces_of(command):
@@ -82,8 +84,8 @@ def relative_state(machine, slots, earliest_ms):
         return max(ms - machine.time_ms, earliest_ms) if ms else None
 
     def message(fields):
-        _, *same, expires_ms, origin, history, sent_ms, tags = fields
-        return (*same, time(expires_ms), origin, time(sent_ms), tags,
+        _, *same, expires_ms, origin, history, sent_ms, tags, receipt, turn = fields
+        return (*same, time(expires_ms), origin, time(sent_ms), tags, receipt, bool(turn),
                 [(time(event[0]), time(event[1]), *event[3:]) for event in history])
 
     queues, keys, *_, subscriptions, _, plans, _, _ = contents_of(machine)
@@ -123,6 +125,7 @@ def equalize_counters(machines):
 
 class RandomMovesTest(JobHistoryCase):
     single_messages = True
+    seeds = runs(12, 150, longest=1_000)
 
     def more_requests(self, work):
         """Add requests in sessions of both kinds, whose replies are kept."""
@@ -138,7 +141,7 @@ class RandomMovesTest(JobHistoryCase):
 
     def test_two_shards_act_like_one_machine(self):
         self.seen = Counter()
-        for seed in range(seeds := runs(12, 150, longest=1_000)):
+        for seed in range(seeds := self.seeds):
             with self.subTest(seed=seed):
                 self.one_move(seed)
         for what in ("link", "younger", "older", "moved lease", "moved session", "cancelled wait"):
@@ -287,6 +290,12 @@ class RandomMovesTest(JobHistoryCase):
 
     def tearDown(self):
         """Each seed has checked the invariants of both shards."""
+
+
+class RandomMovesWithReceivesTest(ReceiveHistoryCase, RandomMovesTest):
+    """The same with batches and late receipts."""
+
+    seeds = runs(16, 30, longest=500)
 
 
 if __name__ == "__main__":
