@@ -7,6 +7,7 @@ import unittest
 from raftnet.client import Client, JobError, Outcome, RefusedError
 from raftnet.client.admin import shards
 from raftnet.config import Config
+from raftnet.input.messageuuids import id_in_uuid
 from raftnet.machine.paging.pager import Pager
 from raftnet.machine.snapshot.state import encode_state
 from raftnet.node.snapshots.rebuild import SnapshotOrder, make_snapshot, rebuild
@@ -158,7 +159,7 @@ class OneClusterTest(Version4Case):
             (found,) = peer.ok("ReceiveMessage", queue, MaxNumberOfMessages=10,
                                AttributeNames=["All"], MessageAttributeNames=["All"])["Messages"]
             self.assertEqual(
-                (found["MessageId"], found["Body"], found["MessageAttributes"],
+                (str(id_in_uuid(found["MessageId"])), found["Body"], found["MessageAttributes"],
                  found["MD5OfMessageAttributes"], found["Attributes"]["MessageGroupId"]),
                 (sent["MessageId"], "Käse", stored.COLOUR, sent["MD5OfMessageAttributes"], "g"))
 

@@ -57,9 +57,9 @@ async def receive_message(call: Call) -> Object:
                     call.client, to_bytes(name), lease_s, count, max(0.0, began + wait_s - clock()),
                     f"{_CONSUMER} {call.key_id.partition('.')[0]}".rstrip(),
                     LATE | BATCH if is_fifo(name) else LATE)
-                receive.has_arrived = False
+                receive.has_arrived, receive.leased_ms = False, round(1000 * time.time())
         leased = receive.messages
-        messages = [_message_object(call, each, system_names, is_requested)
+        messages = [_message_object(call, each, receive.leased_ms, system_names, is_requested)
                     for each in leased[:count]]
         if messages and lease_s == _LEASE_S_MIN:
             await asyncio.sleep(lease_s)        # the client's next call must find them visible
@@ -84,7 +84,7 @@ async def _renew(call: Call, receive: Receive, lease_s: float) -> bool:
     return bool(receive.messages)
 
 
-def _message_object(call: Call, received: Received, system_names: set[str],
+def _message_object(call: Call, received: Received, leased_ms: int, system_names: set[str],
                     is_requested: Callable[[str], bool]) -> Object:
     message, past, _ = received
     found = unwrap(message.data)
@@ -99,7 +99,8 @@ def _message_object(call: Call, received: Received, system_names: set[str],
                       "ReceiptHandle": message.receipt, "MD5OfBody": contents.md5(body),
                       "Body": text}
     if system_names and (system := {
-            name: value for name, value in _system_attributes(call, received, found).items()
+            name: value
+            for name, value in _system_attributes(call, received, leased_ms, found).items()
             if value and (name in system_names or "All" in system_names)}):
         result["Attributes"] = system
     if attributes:
@@ -116,7 +117,8 @@ def _matcher(patterns: set[str]) -> Callable[[str], bool]:
     return lambda name: name in patterns or name.startswith(prefixes)
 
 
-def _system_attributes(call: Call, received: Received, found: Contents) -> dict[str, str]:
+def _system_attributes(call: Call, received: Received, leased_ms: int,
+                       found: Contents) -> dict[str, str]:
     """Return all system attributes. Those that the message does not have are empty."""
     message, past, now_ms = received
     origin, history = past or (b"", ())
@@ -128,7 +130,7 @@ def _system_attributes(call: Call, received: Received, found: Contents) -> dict[
     counts = [*(event.deliveries for event in earlier), message.deliveries]
     count = message.deliveries + sum(last for last, first in pairwise(counts) if first <= last)
     sent_ms = round(1000 * message.sent) if message.sent else 0
-    first_ms = round(1000 * time.time()) - (now_ms - earlier[0].taken_ms if earlier else 0)
+    first_ms = leased_ms - (now_ms - earlier[0].taken_ms if earlier else 0)
     attributes = {
         "SentTimestamp": str(sent_ms or ""), "SenderId": ACCOUNT,
         "ApproximateReceiveCount": str(count),

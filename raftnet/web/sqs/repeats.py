@@ -23,6 +23,7 @@ class Receive:
     key: Key | None             # None if the client sends no id
     turn: asyncio.Lock = field(default_factory=asyncio.Lock)
     messages: list[Received] = field(default_factory=list)
+    leased_ms: int = 0          # when the messages were leased, by this machine's clock
     attempts: int = 0           # in flight
     has_arrived: bool = False   # an answer with these messages has reached the client's machine
 

@@ -26,7 +26,7 @@ from tests.support import forks, launch
 from tests.support.secretfiles import secret, secret_file
 from tests.support.steadyleader import STEADY_LEADER
 from tests.web.api.asking import LIMIT_S
-from tests.web.sqs.asking import TYPES, SqsCase
+from tests.web.sqs.asking import SqsCase
 from tests.web.sqs.signing import Peer, signed_headers
 
 KIB, MIB = 1024, 1024 * 1024
@@ -83,7 +83,7 @@ class Case(unittest.TestCase):
     def refused(self, answer, status, code, *words):
         """Check that an answer is this error in SQS's form, and shows no secret."""
         self.assertEqual((answer.status, answer.json.get("__type")),
-                         (status, f"com.amazonaws.sqs#{TYPES.get(code, code)}"), answer.body)
+                         (status, f"com.amazonaws.sqs#{code}"), answer.body)
         self.assertEqual(answer.headers["Content-Type"], "application/x-amz-json-1.0")
         self.assertRegex(answer.headers["x-amzn-query-error"],
                          f"{code};{'Sender' if status < 500 else 'Receiver'}$")

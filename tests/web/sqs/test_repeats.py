@@ -80,10 +80,12 @@ class RepeatsTest(MessageCase):
         await self.create(FIFO)
         for body in "abc":
             await self.send_fifo(body, body)
-        fields = {"ReceiveRequestAttemptId": "k", "MaxNumberOfMessages": 2}
-        first = await self.receive(FIFO, invocation="i", **fields)
-        self.assertEqual(await self.receive(FIFO, invocation="j", **fields), first)
-        self.assertEqual(await self.receive(FIFO, ReceiveRequestAttemptId="k"), first[:1])
+        fields = {"ReceiveRequestAttemptId": "k", "AttributeNames": ["All"]}
+        first = await self.receive(FIFO, invocation="i", MaxNumberOfMessages=2, **fields)
+        with mock.patch.object(receiving, "time", mock.Mock(time=lambda: 2e9)):
+            self.assertEqual(
+                await self.receive(FIFO, invocation="j", MaxNumberOfMessages=2, **fields), first)
+        self.assertEqual(await self.receive(FIFO, **fields), first[:1])
         self.assertEqual(await self.bodies(FIFO, invocation="i", ReceiveRequestAttemptId="l"),
                          ["c"])
         await self.refused("InvalidParameterValue", "ReceiveMessage", FIFO,
