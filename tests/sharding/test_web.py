@@ -11,6 +11,7 @@ from raftnet.web.api.api import Api
 from raftnet.web.api.routes import Router
 from raftnet.web.api.table import ROUTES
 from raftnet.web.service import Service
+from raftnet.web.sqs import deadletters
 from tests.sharding.stores import WAIT_S, store_of
 from tests.support import forks
 from tests.web.api.asking import lift_time_limits
@@ -73,6 +74,26 @@ class WebTest(SqsCase):
         self.assertEqual([each["Body"] for each in await self.receive("o.fifo")], ["2"])
         self.assertEqual((await self.sqs("GetQueueAttributes", "o.fifo", AttributeNames=[
             "VisibilityTimeout"]))["Attributes"], {"VisibilityTimeout": "600"})
+
+    async def test_a_late_receipt_and_a_move_task_after_a_move(self):
+        await self.put_on(1, b"slow", b"slow-dead")
+        await self.create("slow-dead")
+        arn = "arn:aws:sqs:local:000000000000:slow-dead"
+        await self.create("slow", RedrivePolicy=json.dumps({"deadLetterTargetArn": arn,
+                                                            "maxReceiveCount": 1}))
+        await self.client.queue("slow").enqueue_batch(["late", "failed"])
+        late, failed = await self.receive("slow", MaxNumberOfMessages=2)
+        for message in (late, failed):
+            await self.sqs("ChangeMessageVisibility", "slow", VisibilityTimeout=0,
+                           ReceiptHandle=message["ReceiptHandle"])
+        await self.put_on(2, b"slow", b"slow-dead")
+        self.use_new_process(1)
+        await self.sqs("DeleteMessage", "slow", ReceiptHandle=late["ReceiptHandle"])
+        self.assertEqual(await self.receive("slow"), [])
+        await self.sqs("StartMessageMoveTask", SourceArn=arn)
+        again = await self.receive("slow", MaxNumberOfMessages=2, WaitTimeSeconds=20)
+        self.assertEqual([each["MessageId"] for each in again], [failed["MessageId"]])
+        await asyncio.gather(*deadletters._RUNNING)
 
     async def test_a_redrive_policy_across_shards_gives_the_command(self):
         await self.put_on(1, b"main")

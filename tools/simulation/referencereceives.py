@@ -148,7 +148,7 @@ class ReferenceReceives(ReferenceTakes):
         return self.give_back(lease, self.now_ms, Reason.NACKED, settle.reason, 0, is_late=True)
 
     def _settled_lease(self, name: bytes, message_id: int, delivery: int) -> Lease | None:
-        """Return the receipt's lease if it is active, or if its expiry will leave a late receipt."""
+        """Return the receipt's lease if it is active, or if its expiry leaves a late receipt."""
         for lease in self.leased(name):
             message = lease.message
             if (message.id, lease.delivery) == (message_id, delivery) and (

@@ -13,6 +13,8 @@ from raftnet.wire import (
     kvcommands,
     messagecommands,
     queuecommands,
+    queueresults,
+    receives,
     requests,
     schedules,
     topics,
@@ -113,6 +115,17 @@ class RefusalTest(MemoryCase):
             with self.subTest(piece):
                 ((status, _),) = self.execute(piece)
                 self.assertEqual(status, Status.OK)
+
+    def test_a_late_receipt_can_be_used(self):
+        self.use(10)
+        self.execute(commands.encode_enqueue(b"late", [MESSAGE]))
+        self.use(100)
+        ((_, payload),) = self.execute(receives.encode_receive(b"late", 1, 0, 9_000, b"", 1))
+        receipts = [each[:2] for each in queueresults.decode_lease_with_result(payload)[1]]
+        for lease_ms in (0, 9_000, 0, None):
+            self.assertEqual(
+                self.execute(receives.encode_settle(receives.Settle(b"late", receipts, lease_ms))),
+                [(Status.OK, b"\0\0\0\1\0")])
 
     def test_single_messages_can_be_cancelled_and_promoted(self):
         self.use(10)

@@ -1,5 +1,4 @@
-"""Dead letters and message move tasks, with boto3 and a token that has a prefix.
-long_with_boto3.py runs these tests too."""
+"""Dead letters and message move tasks, with boto3 and a token that has a prefix."""
 
 from unittest import mock
 

@@ -1,5 +1,6 @@
-"""`VENV/bin/python -m unittest tests.web.sqs.long_with_boto3`: unmodified boto3 uses every
-operation of SQS on real clusters. All requests and answers are compared with the service model."""
+"""`.ci/run "SQS with boto3"`: unmodified boto3 uses every operation of SQS on real clusters. All
+requests and answers are compared with the service model. long_boto3_deadletters.py must run first,
+because it uses the remaining operations."""
 
 import contextlib
 import hashlib
@@ -28,7 +29,6 @@ from tests.web.sqs.botocase import (
     valid_calls,
 )
 from tests.web.sqs.cuttingproxy import CuttingProxy
-from tests.web.sqs.long_boto3_deadletters import DeadLettersTest  # noqa: F401 (for WholeModelTest)
 from tests.web.sqs.servicemodel import body_faults, error_faults
 
 UNSIGNED = importlib.import_module("botocore").UNSIGNED
