@@ -18,7 +18,7 @@ from raftnet.client.core.endpoint import Endpoint, endpoint_of
 from raftnet.errors import ErrorCode, NoAnswerError
 from raftnet.wire import requests
 from raftnet.wire.frames import FrameReader, Kind, encode_frame
-from tests.client import fakenode, steadytime
+from tests.client import fakenode
 from tests.client.fakenode import FakeCluster, Refuse, next_link
 from tests.support import timelimits
 from tests.thorough import only_thorough
@@ -295,8 +295,6 @@ class TestNames(unittest.TestCase):
     """A name with several addresses, one of which swallows everything."""
 
     def setUp(self):
-        steadytime.begin(self)
-        self.addCleanup(steadytime.end, self)
         full = socket.create_server(("127.0.0.1", 0), backlog=0)
         self.addCleanup(full.close)
         for _ in range(4):              # more than wait there: further ones are not even refused
@@ -316,9 +314,13 @@ class TestNames(unittest.TestCase):
         self.addCleanup(sock.close)
         return sock
 
-    def test_all_addresses_share_the_time(self):
-        sock = self.connect(self.full, self.good, limit_s=0.4)
+    def test_the_next_address_is_tried_after_a_timeout(self):
+        # Only the first address gets a short timeout: the kernel may delay any handshake.
+        with mock.patch.object(connections, "_remaining", side_effect=[0.2, 30.0]):
+            sock = self.connect(self.full, self.good, limit_s=30.0)
         self.assertEqual(sock.getpeername(), self.good.getsockname())
+
+    def test_all_addresses_share_the_time(self):
         given = []
 
         def use_up(sock, where):
