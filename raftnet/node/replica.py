@@ -300,6 +300,9 @@ class Replica:
         thread goes on with the turn."""
         state = self.state
         raft = state.raft
+        # First, so that writes and deadlines get the machine before the next slow read does.
+        if self.reads.beside is not None and self.reads.end_beside():
+            state.due_ms = 0
         ticks = state.now_ms >= state.due_ms or raft is not None and raft.news
         changed = False
         if ticks:
@@ -391,8 +394,6 @@ class Replica:
         """Tell watchers, answer reads, and let all answers leave."""
         state, reads, watches = self.state, self.reads, self.watches
         if reads.to_answer or reads.cut_short or watches.count or watches.events:
-            if reads.beside is not None:
-                reads.end_beside()
             # A watch is told nothing before the answer with which it begins.
             if not self._owes_answers and not state.machine.is_lent:
                 for event in watches.tell(state.now_ms):

@@ -240,15 +240,16 @@ class Reads:
         self.beside = machine, found, task, question
         self.end_beside()
 
-    def end_beside(self) -> None:
-        """Once a turn, while there is anything `beside`: answer, if it is read."""
+    def end_beside(self) -> bool:
+        """Answer the read that is `beside` if it has finished, and return whether it has."""
         machine, found, task, question = self.beside
         if not task.done:
-            return
+            return False
         if task.error is not None:
             raise task.error
         self.beside, machine.is_lent = None, False
         self._answer_read(question, machine, *found[0])
+        return True
 
     def _answer(self, question: tuple) -> int:
         """The bytes of the answer."""

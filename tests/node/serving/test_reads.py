@@ -125,6 +125,26 @@ class BoundedTest(unittest.TestCase):
             self.assertEqual([answer[0] for answer in self.nodes.answers],
                              ["first", "second"][:count])
 
+    def test_a_series_of_long_ones_does_not_starve_writes_and_deadlines(self):
+        self.nodes.config.gateway.apply_work_max = 10_000
+        state = self.node.state
+        background = state.background = Later()
+        for _ in range(100):
+            self.ask(commands.encode_peek(b"q", 1_000), "reader")
+        self.nodes.run_until(lambda: state.machine.is_lent)
+        for client, command in (("writer", commands.encode_enqueue(b"other", [b"m"])),
+                                ("waiter", commands.encode_dequeue(b"empty", 1, 20))):
+            self.nodes.ask(self.node, Kind.REQUEST, requests.encode_request(
+                client.encode().ljust(16), 1, 0, [command]), client)
+        for _ in range(30):
+            background.do()
+            self.node.clock_ms += 10
+            self.node.replica.elapse(self.node.clock_ms)    # as the server does: no extra tick
+            self.nodes.turn(self.node)
+        clients = [answer[0] for answer in self.nodes.answers]
+        self.assertEqual([each for each in clients if each != "reader"], ["writer", "waiter"])
+        self.assertEqual(clients.count("reader"), 30)
+
     def test_thousands_who_ask_for_the_status(self):
         with mock.patch.object(self.reads, "status", wraps=self.reads.status) as status:
             for _ in range(1_000):
