@@ -33,7 +33,7 @@ from raftnet.client import (
 from raftnet.client.core import forks
 from raftnet.client.watching import KEY, PREFIX, QUEUE
 
-LIMIT_S = 20.0
+LIMIT_S = 120.0     # against a hang: one call takes 3 s of CPU time, and the machine may be busy
 
 
 class _Loop(threading.local):
