@@ -240,7 +240,9 @@ class MembershipRequests:
             self._refuse_transfers(*_TRANSFER_FAILED)
         self._successor = member.node_id
         self._transfers.append(asker)
-        self._transfers_end_ms = state.raft.transfer_deadline_ms + _LATE_TAKEOVER_MS
+        # Raft's clock starts when the node becomes a member, which may be long after its start.
+        left_ms = state.raft.transfer_deadline_ms - state.raft.now_ms
+        self._transfers_end_ms = state.now_ms + left_ms + _LATE_TAKEOVER_MS
 
     def _refuse_transfers(self, code: ErrorCode, text: str) -> None:
         transfers, self._transfers = self._transfers, []

@@ -71,6 +71,17 @@ class TestChanges(IdentityCase):
         kind, body = self.change(joining.CHANGE_TRANSFER, to)
         self.assertIn("already", joining.decode_change_reply(body)[1])
 
+    def test_a_transfer_from_a_node_that_joined_long_after_its_start(self):
+        late = self.nodes.add(D)
+        self.nodes.run_until(lambda: late.state.now_ms > 10_000)
+        self.change(joining.CHANGE_SET, A, B, C, D)
+        self.nodes.run_until(lambda: len(voters(self.nodes.serving())) == 4)
+        for to in (D, A):
+            self.nodes.run_until(self.nodes.settled)
+            kind, body = self.change(joining.CHANGE_TRANSFER, to)
+            self.assertEqual(kind, Kind.CHANGE_REPLY, body)
+            self.assertEqual(joining.decode_change_reply(body)[1], f"{to} is now the leader")
+
     def test_a_transfer_of_which_nobody_tells_the_outcome(self):
         """This node leads no more, and never hears who does (seed 42000092)."""
         leader, to = self.nodes.serving(), self.follower()
