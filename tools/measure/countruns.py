@@ -52,12 +52,11 @@ _PAYLOAD_BYTES = 100
 _WARM_ROUNDS = 2
 _CLIENT_WARM, _CLIENT_COUNT, _CLIENT_CPU_COUNT = 5, 50, 25
 _CPU_RUNS, _CLIENT_CPU_RUNS = 5, 20
-# Before each series: where syncs took long while the nodes ran freely, a thread writes beside the
-# loop until it has seen some quick ones, and for 5 s more.
-_QUICK_ROUNDS = 20
-# The first series follows all free-running writes. A node's average sync time loses a tenth with
-# each write, so this many rounds bring an average of seconds below the 2 ms that count as quick.
-_FIRST_QUICK_ROUNDS = 70
+# The nodes run freely before each series, and may write then. After a slow sync, a thread writes
+# instead of the loop, until the average sync time is below 2 ms and for 5 s more. The average loses
+# a tenth with each write, so this many rounds are enough even for an average of seconds.
+_QUICK_ROUNDS = 70
+_LARGE_ROUNDS = 20          # for a series with large entries, which the thread always writes
 _QUIET_S = 6.0              # of the nodes' time
 _IDLE_S = 5.0               # in which an idle node enters what it enters
 _REPEATS = 3                # of membership
@@ -200,7 +199,7 @@ def _run_parts(cluster: MeasuredCluster, series: Series,
     operations one has."""
     cluster.free()
     with _load(cluster, series) as load:
-        for _ in range(_FIRST_QUICK_ROUNDS if series.name == SERIES[0].name else _QUICK_ROUNDS):
+        for _ in range(_QUICK_ROUNDS if series.clients * series.outstanding == 1 else _LARGE_ROUNDS):
             cluster.serve(load)
         cluster.idle(_QUIET_S)
         for _ in range(_WARM_ROUNDS):       # with what nodes do at the first request in a while
