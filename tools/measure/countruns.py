@@ -199,7 +199,8 @@ def _run_parts(cluster: MeasuredCluster, series: Series,
     operations one has."""
     cluster.free()
     with _load(cluster, series) as load:
-        for _ in range(_QUICK_ROUNDS if series.clients * series.outstanding == 1 else _LARGE_ROUNDS):
+        is_single = series.clients * series.outstanding == 1
+        for _ in range(_QUICK_ROUNDS if is_single else _LARGE_ROUNDS):
             cluster.serve(load)
         cluster.idle(_QUIET_S)
         for _ in range(_WARM_ROUNDS):       # with what nodes do at the first request in a while
