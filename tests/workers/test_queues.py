@@ -3,7 +3,7 @@
 import unittest
 from unittest import mock
 
-from raftnet.client.workers import supervisor
+from raftnet.client.workers import intake, supervisor
 from tests.workers import jobs
 from tests.workers.pools import LIMIT_S, PoolCase
 
@@ -107,6 +107,19 @@ class Burst(PoolCase):
         self.assertEqual((self.next_seen(), pool.ended.done()), ("jobs", False))
         self.client.queue("go").enqueue("")
         pool.ended.result(LIMIT_S)
+
+    def test_a_message_that_arrives_just_after_an_empty_lease_is_not_taken_for_a_limit(self):
+        """The cluster's time stands still, so a burst that waited for a limit would never end."""
+        late, describe = ["queue"], intake.describe
+
+        def enqueue_and_describe(*arguments):
+            if late:
+                self.queue.enqueue(late.pop())
+            return describe(*arguments)
+
+        self.enterContext(mock.patch.object(intake, "describe", enqueue_and_describe))
+        self.burst()
+        self.assertEqual(self.seen(), ["jobs"])
 
 
 if __name__ == "__main__":

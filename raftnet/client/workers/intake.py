@@ -57,7 +57,7 @@ class _Source:
     awaited: int = 0        # the messages that its waiting requests ask for
     # If it was found empty: how many messages the pool had finished with when it asked.
     empty_after: int | None = None
-    is_held_back: bool = False      # in a burst: it gave nothing, but had ready messages
+    is_held_back: bool = False      # in a burst: a limit kept it from giving a ready message
     keeps_surplus: bool = False     # its last lease may have been overdue, or see _keep_rated
 
 
@@ -205,12 +205,10 @@ class Intake:
             try:
                 found = await self._cluster.perform(lambda caller: leases.lease(
                     caller, source.name, self._lease_s, count, wait_s, None))
-                if self._burst and not found:
-                    source.is_held_back = (await self._cluster.perform(
-                        lambda caller: describe(caller, source.name, None))).ready > 0
+                has_more = bool(found) or self._burst and await self._recheck_empty(source)
             finally:
                 account(-1)
-            source.empty_after = None if found else finished
+            source.empty_after = None if has_more else finished
             source.keeps_surplus = queue in stalls.stalled and stalls.stalled[queue]
             if stalls.quiet:
                 stalls.answered(queue)
@@ -223,6 +221,12 @@ class Intake:
         request = self._spawn(lease())
         self._requests.add(request)
         request.add_done_callback(self._requests.discard)
+
+    async def _recheck_empty(self, source: _Source) -> bool:
+        """Find out why a queue gave nothing. Returns whether it can give a message by now."""
+        found = await self._cluster.perform(lambda caller: describe(caller, source.name, None))
+        source.is_held_back = bool(found.bound)
+        return found.ready > 0 and not source.is_held_back
 
     # --- leasing together with an acknowledgement
 
