@@ -37,7 +37,7 @@ class Queue:
     loops of consumers  work (a function in several processes), consume (a loop of your own)
     to look             peek, size, describe, leases, waiters, inspect
     single messages     cancel, promote
-    as a whole          configure, purge, redrive, delete
+    as a whole          configure, pause, unpause, purge, redrive, delete
     topics, schedules   subscribe, unsubscribe; schedule, unschedule
 
     Client.queue gives one. It exists while it holds messages or settings. With `local`, the address
@@ -330,8 +330,17 @@ class Queue:
         """Change the settings that are given, by the names that `configure` of the command line
         has: dead_letter="failed", delivery_limit=5, ttl="1h", max_messages=1000, max_bytes="64M",
         overflow="dead-letter", dedup_window=300, backoff=1, backoff_max="10m", expired="drop",
-        group_limit=1, max_leased=4, rate="100/m" (a number is per second)."""
+        group_limit=1, max_leased=4, rate="100/m" (a number is per second), paused=True."""
         return self._perform(queues.configure(self._name, settings))
+
+    def pause(self) -> None:
+        """Stop all deliveries until `unpause`. Enqueues, running jobs and times to live continue,
+        and waiting consumers keep waiting."""
+        return self._perform(queues.configure(self._name, {"paused": True}))
+
+    def unpause(self) -> None:
+        """Continue the deliveries of a paused queue."""
+        return self._perform(queues.configure(self._name, {"paused": False}))
 
     def delete(self) -> bool:
         """Forget the empty queue's settings; False where there was no such queue. Raises

@@ -140,6 +140,8 @@ def settings_object(settings: dict[int, int | bytes], queue: str) -> Object:
             told = printable(name) if name else None
         elif setting in _NAMED:
             told = _NAMED[setting](value).name.lower()
+        elif setting == Setting.PAUSED:
+            told = bool(value)
         found[Setting(setting).name.lower()] = told
     return found
 

@@ -70,6 +70,7 @@ KINDS = {
     "new_dead_letters": Kind(SOON, "A queue has new dead letters.", True),
     "no_consumer": Kind(SOON, "A queue has no consumer.", True),
     "long_job": Kind(SOON, "A job has been running for over an hour.", True),
+    "paused": Kind(SOON, "A queue is paused.", True),
     "shard_restored": Kind(NOW, "This shard was restored, and serves nothing yet."),
     "shard_given_up": Kind(NOW, "This shard is no longer part of the store.", True),
     "shard_lost": Kind(NOW, "This shard was given up.", True),

@@ -1,4 +1,4 @@
-"""The findings of `why` about queues: new dead letters, no consumer, a long job.
+"""The findings of `why` about queues: new dead letters, no consumer, a long job, a pause.
 
 They are notes, never `wrong`: the cluster itself works. The leader finds them while it scans its
 queues (node/serving/queuenotes.py). Older nodes do not, and a token with a prefix cannot read
@@ -16,6 +16,9 @@ from raftnet.wire.queueresults import Reason
 
 NOTE_KINDS = {kind.name.lower(): kind for kind in NoteKind}     # by the kind of their findings
 _TEXT_MAX = 80              # characters of a name, a consumer or a reason
+_PROBLEMS: dict[int, str] = {
+    NoteKind.NEW_DEAD_LETTERS: "has new dead letters", NoteKind.NO_CONSUMER: "has no consumer",
+    NoteKind.LONG_JOB: "has a long-running job", NoteKind.PAUSED: "is paused"}
 _REASONS: dict[int, str] = {
     Reason.LEASE_EXPIRED: "its lease expired", Reason.NACKED: "it was nacked",
     Reason.TTL_EXPIRED: "its TTL expired", Reason.OVERFLOW: "its queue was full",
@@ -34,16 +37,11 @@ def queue_notes(now: ClusterView, before: ClusterView | None) -> Iterator[Findin
     named = Counter(note.kind for note in notes)
     last = {note.kind: note for note in notes}
     for note in notes:
-        text = f"the queue {shown_name(note.origin or note.queue)} {_problem(note)}: {facts(note)}"
+        text = (f"the queue {shown_name(note.origin or note.queue)} {_PROBLEMS[note.kind]}: "
+                f"{facts(note)}")
         if note is last[note.kind] and (more := note.queues - named[note.kind]) > 0:
             text += f"; the same applies to {counted(more, 'more queue')}"
         yield Finding(NoteKind(note.kind).name.lower(), text, _advice(note), wrong=False)
-
-
-def _problem(note: QueueNote) -> str:
-    if note.kind == NoteKind.NEW_DEAD_LETTERS:
-        return "has new dead letters"
-    return "has no consumer" if note.kind == NoteKind.NO_CONSUMER else "has a long-running job"
 
 
 def facts(note: QueueNote) -> str:
@@ -53,8 +51,9 @@ def facts(note: QueueNote) -> str:
         reason = f'"{shown(note.text)}"' if note.text else _REASONS.get(note.reason, "no reason")
         return (f"{counted(note.messages, 'message')} in {shown_name(note.queue)}, the newest "
                 f"{age} ago ({reason})")
-    if note.kind == NoteKind.NO_CONSUMER:
-        return f"{counted(note.messages, 'message')} ready, the oldest for {age}"
+    if note.kind in (NoteKind.NO_CONSUMER, NoteKind.PAUSED):
+        oldest = f", the oldest for {age}" if note.age_ms else ""
+        return f"{counted(note.messages, 'message')} ready{oldest}"
     consumer = f" by {shown_name(note.text)}" if note.text else ""
     return f"message {note.message_id} has been leased{consumer} for {age}"
 
@@ -64,6 +63,8 @@ def _advice(note: QueueNote) -> str:
     if note.kind == NoteKind.NEW_DEAD_LETTERS:
         return (f"Show them with `inspect {option}`, and retry them with `redrive {option}`"
                 if option else "Retry or delete them")
+    if note.kind == NoteKind.PAUSED:
+        return f"Continue its deliveries with `unpause {option}`" if option else "Unpause it"
     if note.kind == NoteKind.NO_CONSUMER:
         return "Start a consumer" + (f", or show the messages with `inspect {option}`"
                                      if option else "")

@@ -78,6 +78,8 @@ def setting_rows(settings: dict[int, int | bytes], queue: str,
             rows.append((option, readable_duration(value) if readable else seconds_text(value)))
         elif setting == Setting.RATE_PER_DAY:
             rows.append((option, readable_rate(value)))
+        elif setting == Setting.PAUSED:
+            rows.append((option, "yes" if value else "no"))
         elif readable and option == "max-bytes":
             rows.append((option, readable_size(value, exact=True)))
         else:

@@ -55,6 +55,7 @@ class Setting(IntEnum):
     GROUP_LIMIT = 11        # messages of one group that may be ready or in flight; 0: unlimited
     LEASED_MAX = 12         # messages that may be leased at once; 0: unlimited
     RATE_PER_DAY = 13       # deliveries per day, spread evenly; 0: unlimited
+    PAUSED = 14             # 1: the queue delivers nothing
 
 
 class Overflow(IntEnum):
@@ -78,10 +79,10 @@ SETTING_DEFAULTS = {
     int(Setting.OVERFLOW): int(Overflow.REFUSE), int(Setting.DEDUP_WINDOW_MS): 300_000,
     int(Setting.BACKOFF_MS): 1_000, int(Setting.BACKOFF_MAX_MS): 600_000,
     int(Setting.EXPIRED): int(Expired.DEAD_LETTER), int(Setting.GROUP_LIMIT): 1,
-    int(Setting.LEASED_MAX): 0, int(Setting.RATE_PER_DAY): 0}
+    int(Setting.LEASED_MAX): 0, int(Setting.RATE_PER_DAY): 0, int(Setting.PAUSED): 0}
 # The version of the replicated state that they came with; all others with version 2.
 SETTING_SINCE = {int(Setting.EXPIRED): 3, int(Setting.GROUP_LIMIT): 4, int(Setting.LEASED_MAX): 4,
-                 int(Setting.RATE_PER_DAY): 4}
+                 int(Setting.RATE_PER_DAY): 4, int(Setting.PAUSED): 5}
 
 _U32 = struct.Struct(">I")
 _U64 = struct.Struct(">Q")
@@ -93,7 +94,7 @@ _PURGE_WITH = struct.Struct(">IB")      # limit, whether leased ones too
 _POSITION = struct.Struct(">BQ")        # priority, place
 _DEAD_LETTER = int(Setting.DEAD_LETTER)
 _VALUES_MAX = {int(Setting.OVERFLOW): int(max(Overflow)), int(Setting.EXPIRED): int(max(Expired)),
-               _DEAD_LETTER: 0}
+               int(Setting.PAUSED): 1, _DEAD_LETTER: 0}
 _OPERATION_AT = 4                       # behind the length
 _NEWER_FORMS = {row.number: bytes((row.newer_form,)) for row in ROWS if row.newer_form}
 

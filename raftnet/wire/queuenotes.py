@@ -17,6 +17,7 @@ class NoteKind(IntEnum):
     NEW_DEAD_LETTERS = 1
     NO_CONSUMER = 2
     LONG_JOB = 3
+    PAUSED = 4
 
 
 class QueueNote(NamedTuple):

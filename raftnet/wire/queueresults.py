@@ -42,6 +42,7 @@ class Bound(IntEnum):
     LEASED_MAX = 1
     RATE = 2
     MEMORY = 3
+    PAUSED = 4
 
 
 class Leased(NamedTuple):

@@ -114,21 +114,22 @@ class QueueStatistics(_QueueFields):
     statistics). A value is None if the node does not report it."""
 
     behind: int | None = None               # messages that wait for their turn in a group
+    paused: int | None = None               # 1: the queue is paused
 
     @classmethod
     def of(cls, name: str, columns: Mapping[str, int | None]) -> "QueueStatistics":
         """Return the statistics with these values. Unknown columns are ignored."""
         made = cls(name, *map(columns.get, cls._fields[1:]))
-        made.behind = columns.get(BEHIND)
+        made.behind, made.paused = columns.get(BEHIND), columns.get(PAUSED)
         return made
 
     def columns(self) -> dict[str, int | None]:
         """Return the values of all QUEUE_COLUMNS, including those that are not in the tuple."""
-        return dict(zip(QUEUE_COLUMNS, (*self[1:], self.behind), strict=True))
+        return dict(zip(QUEUE_COLUMNS, (*self[1:], self.behind, self.paused), strict=True))
 
 
-OLDEST_READY_MS, BEHIND = "oldest_ready_ms", "behind"
-QUEUE_COLUMNS = (*QueueStatistics._fields[1:], BEHIND)
+OLDEST_READY_MS, BEHIND, PAUSED = "oldest_ready_ms", "behind", "paused"
+QUEUE_COLUMNS = (*QueueStatistics._fields[1:], BEHIND, PAUSED)
 EVENT_COLUMNS = QUEUE_COLUMNS[QUEUE_COLUMNS.index("enqueued"):QUEUE_COLUMNS.index(BEHIND)]
 
 

@@ -82,7 +82,8 @@ class ResultsTest(unittest.TestCase):
                              (reason, attempt, reason))
 
         job, behind = (self.queue.submit(text, group="ada") for text in "ab")
-        check(job, 0, "", "no worker has taken it; check that its queue has workers")
+        check(job, 0, "", "no worker has taken it; check that its queue has workers, and is not "
+              "paused")
         check(behind, 0, "", "it waits for earlier messages of its group")
         for number in range(1, 18):     # more than a history keeps
             self.queue.lease(60)[0].nack(reason=f"{number:200}")

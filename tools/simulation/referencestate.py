@@ -342,7 +342,7 @@ class State(ReferenceSchedules, ReferenceReceives, ReferenceMessages, ReferenceT
             queue, held = self.queue(name), self.held(name)
             settings = {setting: self.setting(name, setting) for setting in SETTING_DEFAULTS
                         if SETTING_SINCE.get(setting, 1) < _GROUPS_SINCE
-                        or self.state_version >= _GROUPS_SINCE}
+                        or self.state_version >= SETTING_SINCE[setting]}
             description = Description(
                 queue.settings is not None, len(queue.ready), sum(len(m.body) for m in queue.ready),
                 len(queue.delayed), len(self.leased(name)), len(self.waiting(name)),

@@ -101,6 +101,8 @@ class ReferenceTakes(ReferenceQueues):
         """Return the limit that holds the queue's ready messages back now."""
         if not self.queue(name).ready:
             return Bound.NONE
+        if self.setting(name, Setting.PAUSED):
+            return Bound.PAUSED
         if 0 < self.setting(name, Setting.LEASED_MAX) <= len(self.leased(name)):
             return Bound.LEASED_MAX
         if self.now_ms < self._allowed_from_ms(name):
@@ -114,6 +116,8 @@ class ReferenceTakes(ReferenceQueues):
 
     def leasable(self, name: bytes, count: int) -> int:
         """Return how many of `count` messages all limits allow the queue to lease now."""
+        if self.setting(name, Setting.PAUSED):
+            return 0
         count = min(count, self.credit(name), self.config.leases_max - len(self.leases))
         if most := self.setting(name, Setting.LEASED_MAX):
             count = min(count, most - len(self.leased(name)))
@@ -154,7 +158,8 @@ class ReferenceTakes(ReferenceQueues):
         """Return (time, name) of the queues whose waiters need nothing but time, in order."""
         return sorted((self._allowed_from_ms(name), name)
                       for name in {wait.queue for wait in self.waits}
-                      if self.queue(name).ready and self.bound(name) != Bound.LEASED_MAX
+                      if self.queue(name).ready
+                      and self.bound(name) not in (Bound.LEASED_MAX, Bound.PAUSED)
                       and not self.is_throttled(name, self.waiting(name)[0].lease_ms > 0))
 
     # --- deliveries

@@ -92,7 +92,7 @@ def queues(client: Client, arguments: argparse.Namespace, output: Output) -> int
     "Show a queue's counts and settings. The counts cover ready, delayed and leased messages, and "
     "waiting consumers. Messages that wait for their turn in a group are counted as behind. "
     "Durations and sizes have units on a terminal. Piped output has plain seconds and bytes, and "
-    "has lines for groups, subscribers, max-leased and rate only if the queue uses them.",
+    "has lines for groups, subscribers, max-leased, rate and paused only if the queue uses them.",
     QUEUE, local_option(), stray_word="queue", dead_letter_hint=(DONE,),
     examples=("describe -q jobs",))
 def describe(client: Client, arguments: argparse.Namespace, output: Output) -> int:
@@ -198,6 +198,8 @@ def inspect(client: Client, arguments: argparse.Namespace, output: Output) -> in
              "flight, for all consumers together (default: 0, unlimited)"),
     argument("--rate", metavar="RATE", help="maximum delivery rate for all consumers together, "
              "such as 10 (per second), 100/m or 5/h; retries count too (default: 0, unlimited)"),
+    argument("--paused", type=str.lower, choices=("yes", "no"), help="whether all deliveries are "
+             "stopped, as with the commands pause and unpause (default: no)"),
     resume_option(), creates_names=True,
     examples=("configure -q jobs --delivery-limit 5 --ttl 1h",
               "configure -q jobs --max-messages 10000 --max-bytes 64M",

@@ -22,6 +22,9 @@ def say_why_empty(client: Client, arguments: argparse.Namespace, output: Output)
         if bound_option(found.bound) == "memory":
             text = (f"memory is full, so queue {name} holds back its ready messages "
                     f"({found.ready}) until its jobs succeed; use --wait to wait for one")
+        elif found.settings.get("paused"):
+            text = (f"queue {name} is paused, and holds back its ready messages ({found.ready}); "
+                    "use `unpause` to continue its deliveries")
         elif found.bound:
             text = (f"the {bound_option(found.bound)} setting of queue {name} holds back its ready "
                     f"messages ({found.ready}); use --wait to wait for one")

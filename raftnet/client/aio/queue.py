@@ -34,7 +34,7 @@ class AsyncQueue:
     a loop of your own  consume
     to look             peek, size, describe, leases, waiters, inspect
     single messages     cancel, promote
-    as a whole          configure, purge, redrive, delete
+    as a whole          configure, pause, unpause, purge, redrive, delete
     topics, schedules   subscribe, unsubscribe; schedule, unschedule
 
     AsyncClient.queue gives one. What returns an Awaitable is awaited, and what returns an
@@ -164,6 +164,8 @@ class AsyncQueue:
     cancel = awaited(Queue.cancel)
     promote = awaited(Queue.promote)
     configure = awaited(Queue.configure)
+    pause = awaited(Queue.pause)
+    unpause = awaited(Queue.unpause)
     delete = awaited(Queue.delete)
     purge = awaited(Queue.purge)
     redrive = awaited(Queue.redrive)

@@ -79,8 +79,8 @@ class JobProgress(NamedTuple):
         if message.waiting:
             return cls(number, reason, f"it is waiting, and runs again within {wait}")
         if last is None:
-            return cls(number, "", "no worker has taken it; check that its queue has workers"
-                       if message.state == "ready" else text)
+            return cls(number, "", "no worker has taken it; check that its queue has workers, and "
+                       "is not paused" if message.state == "ready" else text)
         return cls(number, reason, f"attempt {last.deliveries} failed with {reason!r}, and {text}")
 
 

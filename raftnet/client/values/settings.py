@@ -22,12 +22,13 @@ NAMES = {
     "overflow": Setting.OVERFLOW, "dedup_window": Setting.DEDUP_WINDOW_MS,
     "backoff": Setting.BACKOFF_MS, "backoff_max": Setting.BACKOFF_MAX_MS,
     "expired": Setting.EXPIRED, "group_limit": Setting.GROUP_LIMIT,
-    "max_leased": Setting.LEASED_MAX, "rate": Setting.RATE_PER_DAY}
+    "max_leased": Setting.LEASED_MAX, "rate": Setting.RATE_PER_DAY, "paused": Setting.PAUSED}
 # Settings whose values are words.
 WORDS = {
     "overflow": {"refuse": int(Overflow.REFUSE), "dead-letter": int(Overflow.DEAD_LETTER)},
     "expired": {"dead-letter": int(Expired.DEAD_LETTER), "drop": int(Expired.DROP)}}
 TIMES = (Setting.TTL_MS, Setting.DEDUP_WINDOW_MS, Setting.BACKOFF_MS, Setting.BACKOFF_MAX_MS)
+_FLAGS: dict[int | str, int] = {True: 1, False: 0, "yes": 1, "no": 0}
 _MILLISECOND_FIELDS = [setting.name.lower() for setting in TIMES]
 _OLD_NAMES = {
     "ttl_s": "ttl", "messages_max": "max_messages", "bytes_max": "max_bytes",
@@ -50,6 +51,8 @@ class Settings(dict):
             return next(word for word, number in WORDS[known].items() if number == value)
         if known == "rate":
             return value / DAY_S
+        if known == "paused":
+            return bool(value)
         return value / 1000 if NAMES[known] in TIMES else value
 
     def __contains__(self, key: Any) -> bool:
@@ -84,6 +87,10 @@ def setting_value(name: str, value: Any) -> tuple[int, int | bytes]:
         return setting, milliseconds(value, name)
     if setting == Setting.RATE_PER_DAY:
         return setting, read_rate(value)
+    if setting == Setting.PAUSED:
+        if not isinstance(value, int | str) or value not in _FLAGS:
+            raise MalformedError(f"{name} must be true or false, not {shown(value)}")
+        return setting, _FLAGS[value]
     if isinstance(value, str):
         value = _read(known, value)
     if known in WORDS and value not in WORDS[known].values():

@@ -13,7 +13,7 @@ than room.
 In a sharded store, the room of a queue that does not answer goes to the others (stalls.py). If its
 messages arrive after that, they stay even as a surplus, or a slow shard would never get its turn.
 
-A burst waits only at a queue whose limits hold ready messages back.
+A burst waits only at a queue whose limits hold ready messages back. A paused queue counts as empty.
 """
 
 import asyncio
@@ -225,8 +225,8 @@ class Intake:
     async def _recheck_empty(self, source: _Source) -> bool:
         """Find out why a queue gave nothing. Returns whether it can give a message by now."""
         found = await self._cluster.perform(lambda caller: describe(caller, source.name, None))
-        source.is_held_back = bool(found.bound)
-        return found.ready > 0 and not source.is_held_back
+        source.is_held_back = bool(found.bound) and not found.settings.get("paused")
+        return found.ready > 0 and not found.bound
 
     # --- leasing together with an acknowledgement
 

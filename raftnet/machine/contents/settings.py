@@ -31,6 +31,7 @@ class Settings(NamedTuple):
     group_limit: int = 1        # 0: none
     leased_max: int = 0         # 0: none
     rate_per_day: int = 0       # 0: none
+    paused: int = 0             # 1: it delivers nothing
 
     @property
     def bind_enqueues(self) -> bool:
@@ -45,7 +46,7 @@ class Settings(NamedTuple):
     @property
     def has_limit(self) -> bool:
         """Whether the queue may have to hold ready messages back."""
-        return bool(self.leased_max or self.rate_per_day)
+        return bool(self.leased_max or self.rate_per_day or self.paused)
 
     @property
     def buries_expired(self) -> bool:
@@ -56,7 +57,7 @@ class Settings(NamedTuple):
     def is_special(self) -> bool:
         """Whether a queue with these settings is not ordinary (queue.py)."""
         return bool(self.ttl_ms or self.messages_max or self.bytes_max or self.leased_max
-                    or self.rate_per_day)
+                    or self.rate_per_day or self.paused)
 
     def changed(self, changes: dict[int, int | bytes]) -> "Settings":
         """With other values, by Setting."""

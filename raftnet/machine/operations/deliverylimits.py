@@ -33,6 +33,8 @@ def _by_settings(queue: Queue, now_ms: int) -> int:
     settings, most = queue.settings, U64_MAX
     if settings is None:
         return most
+    if settings.paused:
+        return 0
     if settings.leased_max:
         most = settings.leased_max - len(queue.leased or ())
     if settings.rate_per_day:
@@ -44,7 +46,7 @@ def _by_settings(queue: Queue, now_ms: int) -> int:
 
 def first_wake(queue: Queue) -> tuple[int, int] | None:
     """Return (time, 0) if nothing but time keeps the queue from serving a waiter, or else None."""
-    if queue.waiters is None or not queue.ready() or is_leased_out(queue):
+    if queue.waiters is None or not queue.ready() or is_leased_out(queue) or is_paused(queue):
         return None
     return max(0, -((_EARLY_NS - queue.free_ns) // _MS_NS)), 0
 
@@ -52,6 +54,11 @@ def first_wake(queue: Queue) -> tuple[int, int] | None:
 def is_leased_out(queue: Queue) -> bool:
     """Return whether the queue has as many leases as its settings allow."""
     return queue.settings is not None and 0 < queue.settings.leased_max <= len(queue.leased or ())
+
+
+def is_paused(queue: Queue) -> bool:
+    """Return whether the queue's settings stop all deliveries."""
+    return queue.settings is not None and queue.settings.paused == 1
 
 
 def _interval_ns(rate_per_day: int) -> int:
@@ -81,6 +88,8 @@ class DeliveryLimits:
             return Bound.NONE
         if _by_settings(queue, self._executor.now_ms):
             return Bound.MEMORY
+        if is_paused(queue):
+            return Bound.PAUSED
         return Bound.LEASED_MAX if is_leased_out(queue) else Bound.RATE
 
     def take(self, name: bytes, queue: Queue, count: int, room: int, lease_ms: int,

@@ -30,6 +30,8 @@ _DESCRIPTION_BYTES = 122            # of DESCRIBE beside the dead-letter queue's
 _DESCRIPTION_WITH_BYTES = 140       # the same of DESCRIBE_WITH
 _GROUPS_BYTES = 48                  # that DESCRIBE_WITH has more since groups and limits
 _GROUPS_SINCE = SETTING_SINCE[Setting.GROUP_LIMIT]
+_PAUSED_BYTES = 9                   # that it has more since queues can be paused
+_PAUSED_SINCE = SETTING_SINCE[Setting.PAUSED]
 _LIST_BYTES = 12                    # of LEASES and INSPECT: replicated time, count
 _LEASE_BYTES = 37                   # of one of LEASES, beside the consumer
 _MESSAGE_BYTES = 27                 # of one of INSPECT, beside message, origin and history
@@ -331,10 +333,14 @@ class QueueOperations:
             _DESCRIPTION_WITH_BYTES if tells_all else _DESCRIPTION_BYTES)
         tells_groups = tells_all and executor.state_version >= _GROUPS_SINCE
         size += _GROUPS_BYTES if tells_groups else 0
+        values = settings.by_number()
+        if executor.state_version < _PAUSED_SINCE:
+            del values[Setting.PAUSED]
+        elif tells_all:
+            size += _PAUSED_BYTES
         if size > executor.room:
             return REPLY_FULL, b""
         executor.room -= size
-        values = settings.by_number()
         if queue is None:
             queue = executor.queues.forgotten       # always empty
         description = Description(

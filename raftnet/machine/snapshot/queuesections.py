@@ -27,6 +27,8 @@ _EXPIRED_SINCE = 3
 # Since version 4: group limit, maximum of leases, rate, and Queue.free_ns, which can exceed a u64.
 _LIMITS = struct.Struct(">3Q16s")
 JOBS_SINCE = 4
+_PAUSED = struct.Struct(">B")
+_PAUSED_SINCE = 5
 _FREE_AHEAD_MS_MAX = 2 * 86_400_000     # more than one delivery at the lowest rate takes
 # Session, sequence, lease; consumer; since version 3 whether the result tells when each was sent,
 # plus twice the options of a RECEIVE.
@@ -62,14 +64,16 @@ def settings_items(machine: MachineState) -> Iterator[bytes]:
     by_name = machine.executor.queues.by_name
     has_expired = machine.state_version >= _EXPIRED_SINCE
     has_limits = machine.state_version >= JOBS_SINCE
+    has_paused = machine.state_version >= _PAUSED_SINCE
     for name in sorted(by_name):
         settings = by_name[name].settings
         if settings is not None:
             yield b"".join((name_item(name), _SETTINGS.pack(*settings[1:9]),
                             name_item(settings.dead_letter),
                             _EXPIRED.pack(settings.expired) if has_expired else b"",
-                            _LIMITS.pack(*settings[10:], by_name[name].free_ns.to_bytes(16))
-                            if has_limits else b""))
+                            _LIMITS.pack(*settings[10:13], by_name[name].free_ns.to_bytes(16))
+                            if has_limits else b"",
+                            _PAUSED.pack(settings.paused) if has_paused else b""))
 
 
 class SettingsLoader:
@@ -79,6 +83,7 @@ class SettingsLoader:
         self._executor = machine.executor
         self._has_expired = machine.state_version >= _EXPIRED_SINCE
         self._has_limits = machine.state_version >= JOBS_SINCE
+        self._has_paused = machine.state_version >= _PAUSED_SINCE
         self._free_ns_max = (machine.time_ms + _FREE_AHEAD_MS_MAX) * 1_000_000
         self._name = b""            # of the last queue
 
@@ -97,13 +102,16 @@ class SettingsLoader:
         if self._has_limits:
             *limits, free = take(_LIMITS, piece, offset)
             offset += _LIMITS.size
+        if self._has_paused:
+            limits += take(_PAUSED, piece, offset)
+            offset += _PAUSED.size
         settings, free_ns = Settings(dead_letter, *numbers, expired, *limits), int.from_bytes(free)
         if name <= self._name:
             raise MalformedError("invalid snapshot: queue settings are out of order")
         if (max(settings.ttl_ms, settings.dedup_window_ms) > config.ttl_ms_max
                 or max(settings.backoff_ms, settings.backoff_max_ms) > config.delay_ms_max
                 or settings.overflow > max(Overflow) or expired > max(Expired)
-                or dead_letter == name
+                or dead_letter == name or settings.paused > 1
                 or free_ns > (self._free_ns_max if settings.rate_per_day else 0)):
             raise MalformedError("invalid snapshot: invalid queue settings")
         self._name = name

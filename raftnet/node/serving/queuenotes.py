@@ -79,7 +79,7 @@ class NoteFinder:
 
     def __init__(self, now_ms: int) -> None:
         self._now_ms = now_ms
-        self._dead, self._idle, self._long = _Worst(), _Worst(), _Worst()
+        self._dead, self._idle, self._long, self._paused = _Worst(), _Worst(), _Worst(), _Worst()
         self._configured_dead: set[bytes] = set()
 
     def check(self, name: bytes, queue: Queue, ready: int, machine: Machine) -> None:
@@ -87,13 +87,19 @@ class NoteFinder:
         if queue.settings is not None and (dead := queue.settings.dead_letter):
             self._configured_dead.add(dead)
             self._idle.names.discard(dead)
+        is_paused = queue.settings is not None and queue.settings.paused
+        if is_paused and self._paused.count(name, ready):
+            age_ms = oldest_ready_ms(queue, self._now_ms)
+            self._paused.add(ready, QueueNote(name, b"", b"", NoteKind.PAUSED, ready,
+                                              0 if age_ms == NOT_KNOWN else age_ms))
         if queue.leased:
             self._check_leases(name, queue, machine)
         if not ready:
             return
         if not queue.ordinary and (letter := _newest_dead_letter(queue)) is not None:
             self._check_dead_letter(name, letter, ready, machine)
-        elif not (queue.leased or queue.waiters or self._now_ms - queue.used_ms <= NO_CONSUMER_MS
+        elif not (queue.leased or queue.waiters or is_paused
+                  or self._now_ms - queue.used_ms <= NO_CONSUMER_MS
                   or name.endswith(DEAD_LETTER_ENDING) or name in self._configured_dead):
             age_ms = oldest_ready_ms(queue, self._now_ms)
             if NO_CONSUMER_MS < age_ms != NOT_KNOWN and self._idle.count(name, age_ms):
@@ -121,4 +127,5 @@ class NoteFinder:
 
     def notes(self) -> list[QueueNote]:
         """Return the worst notes of each kind, after all queues were checked."""
-        return [*self._dead.notes(), *self._idle.notes(), *self._long.notes()]
+        return [*self._dead.notes(), *self._idle.notes(), *self._long.notes(),
+                *self._paused.notes()]

@@ -16,6 +16,7 @@ from raftnet.machine.contents.eventcounts import NO_EVENTS, numbers
 from raftnet.machine.contents.queue import Queue
 from raftnet.machine.contents.settings import DEAD_LETTER_ENDING
 from raftnet.machine.machine import Machine
+from raftnet.machine.operations.deliverylimits import is_paused
 from raftnet.node.serving.largestqueues import LargestQueues
 from raftnet.node.serving.queuenotes import NoteFinder, oldest_ready_ms
 from raftnet.wire.queuenotes import note_tables
@@ -26,6 +27,7 @@ from raftnet.wire.statistics import (
     EVENT_COLUMNS,
     NOT_KNOWN,
     OLDEST_READY_MS,
+    PAUSED,
     QUEUE_COLUMNS,
     QUEUES,
     Page,
@@ -34,7 +36,7 @@ from raftnet.wire.statistics import (
 
 QUEUES_A_STEP = 250         # some 0.4 ms
 _COUNTED = 6                # of QUEUE_COLUMNS the first: those that make sense as sums
-_ALL_COLUMNS = ("queues", *QUEUE_COLUMNS[:_COUNTED], *EVENT_COLUMNS, BEHIND, DEAD_READY)
+_ALL_COLUMNS = ("queues", *QUEUE_COLUMNS[:_COUNTED], *EVENT_COLUMNS, BEHIND, DEAD_READY, PAUSED)
 _EMPTY = Queue()            # never changed
 
 
@@ -102,7 +104,7 @@ class QueuePage:
         self._count = 0                             # of those that were asked for
         self._sums: Sequence[int] = counts_of(_EMPTY)
         self._events: Sequence[int] = NO_EVENTS     # sums as well
-        self._dead_ready = 0
+        self._dead_ready = self._paused = 0
         self._seen: set[bytes] = set()              # names so far, with `fold_dead`
         is_whole = not (page.prefix or page.part or page.has_ready or page.after or page.fold_dead)
         self._finder = NoteFinder(now_ms) if is_whole else None
@@ -171,6 +173,8 @@ class QueuePage:
                 checked.append((name, queue))
             if name.endswith(DEAD_LETTER_ENDING) and _owner(name, machine) != name:
                 self._dead_ready += counts[0]
+            if queue.settings is not None:
+                self._paused += queue.settings.paused
             counted.append(counts)
             events.append(queue.events)
             number = 0 if column is None else counts[column] if column < _COUNTED else (
@@ -203,7 +207,8 @@ class QueuePage:
         counts = counts_of(queue)
         return (*counts[:_COUNTED], dead_letters_of(name, queue, machine),
                 oldest_ready_ms(queue, self._now_ms),
-                *_happened(counts, queue.events or NO_EVENTS, machine), counts[-1])
+                *_happened(counts, queue.events or NO_EVENTS, machine), counts[-1],
+                int(is_paused(queue)))
 
     def tables(self, machine: Machine) -> list[Table]:
         """Once all were looked at."""
@@ -221,7 +226,7 @@ class QueuePage:
                 Table(ALL_QUEUES, _ALL_COLUMNS, [(b"", (
                     self._count, *self._sums[:_COUNTED],
                     *_happened(self._sums, self._events, machine), self._sums[-1],
-                    self._dead_ready))]),
+                    self._dead_ready, self._paused))]),
                 *([] if self._finder is None else
                   [*note_tables(self._finder.notes()), self._largest.table()])]
 

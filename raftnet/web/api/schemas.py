@@ -52,7 +52,7 @@ _KEY = {"key": _TEXT, "key_base64": _BASE64} | _VALUE
 _INDEX = {"index": _NUMBER | {"description": "index of the last log entry that this read reflects"}}
 _SETTING: dict[str, Schema] = {
     setting.name.lower(): _NUMBER for setting in Setting if setting != Setting.DEAD_LETTER} | {
-    "dead_letter": {"type": ["string", "null"]},
+    "dead_letter": {"type": ["string", "null"]}, "paused": {"type": "boolean"},
     "overflow": {"enum": ["refuse", "dead_letter"]}, "expired": {"enum": ["dead_letter", "drop"]}}
 
 
@@ -78,7 +78,8 @@ _GIVEN: dict[str, Schema] = {
     "overflow": _words("overflow"), "dedup_window": _TTL, "backoff": _DELAY,
     "backoff_max": _DELAY, "expired": _words("expired"), "group_limit": _U64, "max_leased": _U64,
     "rate": {"anyOf": [{"const": 0}, {"type": "number", "minimum": 1 / DAY_S, "maximum": RATE_MAX},
-                       {"type": "string", "pattern": "^[0-9]{1,9}(/[smhd])?$"}]}}
+                       {"type": "string", "pattern": "^[0-9]{1,9}(/[smhd])?$"}]},
+    "paused": {"enum": [True, False, "yes", "no", 1, 0]}}
 # The same settings under the field names of responses, which have times in milliseconds.
 _GIVEN_AS_FIELDS: dict[str, Schema] = {
     setting.name.lower(): _GIVEN[name] if setting not in TIMES else {

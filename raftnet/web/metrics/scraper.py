@@ -17,7 +17,7 @@ from raftnet.wire.statistics import QueueStatistics, Statistics
 
 _LINES_A_PIECE = 2_000
 # These gauges are also summed for the rest.
-_HELD = ("ready", "leased", "delayed", "behind", "held_bytes", "waiting")
+_HELD = ("ready", "leased", "delayed", "behind", "held_bytes", "waiting", "paused")
 
 
 class Scraper:

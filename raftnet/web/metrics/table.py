@@ -183,6 +183,7 @@ METRICS = (
            "Number of messages in the queue.", "state"),
     _queue("message_bytes", GAUGE, "held_bytes", "Total size of the messages in the queue."),
     _queue("waiting_consumers", GAUGE, "waiting", "Number of consumers waiting for a message."),
+    _queue("paused", GAUGE, "paused", "1 if the queue is paused."),
     _queue("oldest_ready_age_seconds", GAUGE, "oldest_ready_ms",
            "Age of the next ready message, not counting its delay; 0 if no message is ready."),
     _queue("enqueued_total", COUNTER, "enqueued",

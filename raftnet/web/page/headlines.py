@@ -36,7 +36,8 @@ _NOTES: dict[int, tuple[str, str, str]] = {
     NoteKind.NO_CONSUMER: ("Queue {} has no consumer.",
                            "Queue {} and {} have no consumer.", "ready"),
     NoteKind.LONG_JOB: ("Queue {} has a job running for over an hour.",
-                        "Queue {} and {} have jobs running for over an hour.", "running")}
+                        "Queue {} and {} have jobs running for over an hour.", "running"),
+    NoteKind.PAUSED: ("Queue {} is paused.", "Queue {} and {} are paused.", "ready")}
 
 
 def finding_objects(report: ClusterReport) -> list[Object]:
@@ -107,7 +108,7 @@ def _name(note: QueueNote) -> str:
 def _short_fact(note: QueueNote) -> str:
     if note.kind == NoteKind.LONG_JOB:
         return duration(note.age_ms)
-    return f"{note.messages:,} {'ready' if note.kind == NoteKind.NO_CONSUMER else 'dead'}"
+    return f"{note.messages:,} {'dead' if note.kind == NoteKind.NEW_DEAD_LETTERS else 'ready'}"
 
 
 def _link(note: QueueNote) -> str:
