@@ -1,0 +1,137 @@
+"""`ready`: whether a node can be relied on, so that the next node may be restarted.
+
+It uses only requests that released nodes answer. A node sends on the connections that it dials, so
+a node with a new IP address reaches the others long before their DNS lets them reach it. The leader
+calls it reachable from its first greeting. So the node itself must have heard from the leader, and
+the other running members must have connected to it.
+"""
+
+import argparse
+import time
+
+from raftnet.cli import arguments as kinds
+from raftnet.cli.commands import Commands, Section, argument
+from raftnet.cli.exitstatus import DONE, REFUSED
+from raftnet.cli.output import Output
+from raftnet.client.blocking.link import ask_node
+from raftnet.client.client import Client
+from raftnet.client.core.clocks import clock
+from raftnet.client.core.endpoint import Endpoint
+from raftnet.errors import RaftnetError, RefusedError
+from raftnet.raft.membership import quorum
+from raftnet.wire.frames import Kind
+from raftnet.wire.requests import NodeStatus, decode_status
+from raftnet.wire.statistics import decode_statistics_reply, encode_statistics
+
+COMMANDS = Commands()
+TIMEOUT_S = 3.0
+_FIRST_PAUSE_S = 0.02
+
+
+@COMMANDS.add(
+    "ready", (Section.CLUSTER, 11, "check that a node has a leader and has caught up"),
+    "Check that a node is a member, has a leader and has caught up. Use it as a readiness probe, "
+    "and between the steps of a rolling restart. If the node is not ready or does not respond, the "
+    "command prints the reason and exits with status 1. It also contacts the node's leader, and "
+    f"its --timeout is {TIMEOUT_S:g}s by default.",
+    argument("address", metavar="ADDRESS", type=kinds.node_address,
+             help="the node's address, as host:port"),
+    stray_word="port", shows_progress=False,
+    examples=("ready 127.0.0.1:5001", "ready 127.0.0.1:5001 --secret cluster.secret"))
+def ready(client: Client, arguments: argparse.Namespace, output: Output) -> int:
+    """Print whether the node is ready, and if not, why."""
+    address = arguments.address
+    has_default = client.longest_s > client.timeout_s      # only the default can grow
+    limit_s = TIMEOUT_S if has_default else client.timeout_s
+    try:
+        reason = why_not_ready(client.endpoint.only(address), clock() + limit_s)
+    except RaftnetError as error:
+        reason = str(error).removeprefix(f"{address}: ")
+    if output.as_json:
+        output.document({"address": address, "ready": not reason, "reason": reason or None})
+    elif not reason:
+        output.line(f"{address} is ready")
+    if reason:
+        output.say(f"{address} is not ready: {reason}")
+    return REFUSED if reason else DONE
+
+
+def why_not_ready(node: Endpoint, deadline: float) -> str:
+    """Return the reason, or "" if the node is ready. Raises RaftnetError if it does not respond."""
+    own = leader = _status(node, deadline)
+    if reason := _own_reason(own):
+        return reason
+    if own.role != "leader":
+        try:
+            leader = _status(node.only(own.leader), deadline)
+        except RaftnetError as error:
+            return f"its leader cannot be checked ({error})"
+    if reason := _leaders_reason(own, leader) or _unconnected(node, leader, deadline):
+        return reason
+    # A busy node is always a little behind, so the goal is the leader's log of a moment ago.
+    pause_s = _FIRST_PAUSE_S
+    while own.applied_index < leader.last_index:
+        if clock() + 2 * pause_s > deadline:
+            return (f"it is catching up, and has applied {own.applied_index:,} of "
+                    f"{leader.last_index:,} entries")
+        time.sleep(pause_s)
+        pause_s *= 2
+        own = _status(node, deadline)
+        if reason := _own_reason(own):
+            return reason
+    return ""
+
+
+def _status(node: Endpoint, deadline: float) -> NodeStatus:
+    return decode_status(ask_node(node, Kind.STATUS, b"", Kind.STATUS_REPLY, deadline))
+
+
+def _own_reason(own: NodeStatus) -> str:
+    if own.heals:
+        return "it has set its damaged files aside, and has not rejoined yet"
+    if own.role in ("founding", "joining"):
+        return "it is not a member yet" + (f" ({own.note})" if own.note else "")
+    if own.role == "removed":
+        return "it was removed from the cluster"
+    if own.snapshot_size:
+        return (f"it is installing a snapshot, and has received {own.snapshot_bytes:,} of "
+                f"{own.snapshot_size:,} bytes")
+    if own.disk_full:
+        return "its disk is full"
+    if not own.leader:
+        return "it has no leader: too few nodes are running, or they cannot reach this node yet"
+    if any(member.address == own.leader and not member.reachable for member in own.members):
+        return f"it no longer hears from its leader {own.leader}"
+    return ""
+
+
+def _leaders_reason(own: NodeStatus, leader: NodeStatus) -> str:
+    if (leader.role, leader.cluster_id, leader.term) != ("leader", own.cluster_id, own.term):
+        return f"{own.leader} is no longer its leader"
+    voters = [member for member in leader.members if member.voter]
+    reached = sum(voter.reachable for voter in voters)
+    if reached < quorum(len(voters), leader.quorum_rule):
+        return f"the leader {own.leader} reaches only {reached} of {len(voters)} voters"
+    member = next((each for each in leader.members if each.node_id == own.node_id), None)
+    if member is None:
+        return f"the leader {own.leader} does not list it as a member"
+    if not member.reachable:
+        return f"the leader {own.leader} does not hear from it"
+    if not member.voter and not member.stays:
+        return "it is catching up as a learner, and does not vote yet"
+    return ""
+
+
+def _unconnected(node: Endpoint, leader: NodeStatus, deadline: float) -> str:
+    """Return a reason if a running member has not connected to the node. Without that connection,
+    the two could not replace the leader."""
+    try:
+        reply = ask_node(node, Kind.STATISTICS, encode_statistics(), Kind.STATISTICS_REPLY,
+                         deadline)
+    except RefusedError:        # a token with a prefix, a busy node, or the first release
+        return ""
+    others = sum(member.reachable for member in leader.members) - 1
+    connected = decode_statistics_reply(reply).numbers.get("peer_connections")
+    if connected is None or connected >= others:
+        return ""
+    return f"only {connected} of the {others} other running members can reach it"
