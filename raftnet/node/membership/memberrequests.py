@@ -163,7 +163,8 @@ class MembershipRequests:
         if not there and (not membership.founded
                           or flags & JOIN_RETURNING and address not in membership.target):
             raise ChangeRefusedError(f"{address} is not a member of this cluster: to add it as a "
-                                     "new node, start it with --join", ErrorCode.NOT_A_MEMBER)
+                                     "new node, start it with --join, or run `members --set` with "
+                                     "all addresses, including this one", ErrorCode.NOT_A_MEMBER)
         stays = bool(flags & JOIN_STAYS) or any(m.stays for m in there)
         text = f"adding {address} (node {node_id:016x}) as a learner"
         if there:
