@@ -147,7 +147,7 @@ class MachineCase(unittest.TestCase):
                 or queue.settings is not None
                 and any((queue.settings.ttl_ms, queue.settings.messages_max,
                          queue.settings.bytes_max, queue.settings.leased_max,
-                         queue.settings.rate_per_day))), name)
+                         queue.settings.rate_per_day, queue.settings.paused))), name)
             self.check_groups(queue)
             self.check_deadlines(queue)
             self.check_index(queue)
@@ -179,7 +179,8 @@ class MachineCase(unittest.TestCase):
         settings = queue.settings
         if self.machine.executor.throttle.stops_waiters(name, queue):
             return
-        if settings is None or not 0 < settings.leased_max <= len(queue.leased or ()):
+        if settings is None or not (settings.paused
+                                    or 0 < settings.leased_max <= len(queue.leased or ())):
             due_ms = max(0, math.ceil(Fraction(queue.free_ns, 10**6)) - 100)
             self.assertLessEqual(self.machine.executor.limits.due.noted[name][0], due_ms)
 

@@ -11,7 +11,8 @@ from tests.machine.jobhistories import JOB_LIMITS, JobHistoryCase, JobWork
 _NAMES = (b"a", b"a", b"a", b"b", b"b", b"c", b"a.dead", b"a.dead", b"b.dead")
 _SETTINGS = {Setting.GROUP_LIMIT: (1, 1, 1, 2, 0), Setting.DELIVERY_LIMIT: (1, 1, 2, 3, 0),
              Setting.MESSAGES_MAX: (0, 0, 3, 9), Setting.OVERFLOW: (0, 1), Setting.BYTES_MAX: (0,),
-             Setting.TTL_MS: (0, 0, 200), Setting.LEASED_MAX: (0, 0, 3), Setting.RATE_PER_DAY: (0,)}
+             Setting.TTL_MS: (0, 0, 200), Setting.LEASED_MAX: (0, 0, 3), Setting.RATE_PER_DAY: (0,),
+             Setting.PAUSED: (0, 0, 0, 1)}
 
 
 class ReceiveWork(JobWork):

@@ -62,7 +62,7 @@ class DescribeTest(MachineCase):
             "queue q: 2 messages, 2 bytes, 1 returned, 2 leased, 2 delayed",
             "    settings dead_letter default delivery_limit 2 ttl_ms 0 messages_max 9 bytes_max 0 "
             "overflow refuse dedup_window_ms 300000 backoff_ms 1000 backoff_max_ms 600000 expired "
-            "dead_letter group_limit 1 leased_max 0 rate_per_day 0",
+            "dead_letter group_limit 1 leased_max 0 rate_per_day 0 paused 0",
             '    3 "3" (delivered once, nacked at 0 ms in entry 4 by me "no")',
             '    4 "4"',
             '    leased 5:1 "5" (priority 6, delivered once, expires 500 ms) until 20 ms, taken '

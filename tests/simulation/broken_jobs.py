@@ -75,6 +75,20 @@ def _without_free(layout):
                            unpack=layout.unpack, unpack_from=layout.unpack_from)
 
 
+def _without_pause(layout):
+    return SimpleNamespace(pack=lambda _: layout.pack(0), size=layout.size, unpack=layout.unpack,
+                           unpack_from=layout.unpack_from)
+
+
+def _serves_paused(real):
+    def serve(limits, name, queue):
+        settings = queue.settings
+        queue.settings = settings and settings._replace(paused=0)
+        real(limits, name, queue)
+        queue.settings = settings
+    return serve
+
+
 # --- topics
 
 
@@ -165,6 +179,10 @@ VARIANTS = [
     _jobs("waiters pass the limit", "max-leased and rate bind only those who do not wait",
           lambda: during(DeliveryLimits, "serve", deliverylimits, "_by_settings",
                          lambda *_: 1_000)),
+    _jobs("a pause binds no waiter", "a paused queue serves the consumers that already wait",
+          lambda: wrapped(DeliveryLimits, "serve", _serves_paused)),
+    _jobs("a pause is not in the snapshot", "a node that loads a snapshot unpauses each queue",
+          lambda: wrapped(queuesections, "_PAUSED", _without_pause), _RESTARTS, **_SNAPSHOTS),
     _jobs("free is not in the snapshot", "a node that loads a snapshot starts each rate afresh",
           lambda: wrapped(queuesections, "_LIMITS", _without_free), _RESTARTS, **_SNAPSHOTS),
     _jobs("a part is copied", "the subscribers before a full one keep their copies",

@@ -60,7 +60,8 @@ CASES = {
                    [{'raftnet_queue_messages{state="ready"}': "9000x30"}]),
     "NoConsumers": ([consumed("q", "0x30"), consumed("undead", "0x30")],
                     [consumed("q", "0+1x30"), consumed("q.dead", "0x30"),
-                     consumed("q", "0x30", waiting=2)]),
+                     consumed("q", "0x30", waiting=2),
+                     consumed("q", "0x30") | {'raftnet_queue_paused{queue="q"}': "1x30"}]),
     "OldestMessageTooOld": (
         [{'raftnet_queue_oldest_ready_age_seconds{queue="q"}': "0+60x30"}],
         [{'raftnet_queue_oldest_ready_age_seconds{queue="q"}': "5x30"},

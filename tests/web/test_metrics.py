@@ -143,6 +143,14 @@ class JobsTest(unittest.TestCase):
                          ['raftnet_queue_messages{queue="q",state="behind"} 3',
                           'raftnet_queue_messages{queue="",state="behind"} 7'])
 
+    def test_paused_queues_by_name_and_of_the_rest(self) -> None:
+        named = {name: QueueStatistics.of(name, {"paused": number})
+                 for number, name in enumerate("ab")}
+        rows = _rows(Rising(), told_by("x"), named, {"queues": 3, "paused": 2})
+        self.assertEqual(self.lines([], rows, "paused"), [
+            'raftnet_queue_paused{queue="a"} 0', 'raftnet_queue_paused{queue="b"} 1',
+            'raftnet_queue_paused{queue=""} 1'])
+
     def test_only_the_leader_reports_a_late_schedule(self) -> None:
         nodes = [Statistics(address, "1", [Table(NUMBERS, ("value",), [
             (b"is_leader", (leads,)), (b"schedule_late_ms", (61_500,))])])

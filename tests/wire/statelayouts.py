@@ -91,8 +91,8 @@ def _settings_values(machine: Machine) -> tuple:
     ((name, queue),) = machine.executor.queues.by_name.items()
     dead_letter, *numbers = queue.settings
     encoded = [number.to_bytes(8, "big") for number in numbers]
-    return (name, b"".join(encoded[:8]), dead_letter, numbers[8], b"".join(encoded[9:]),
-            queue.free_ns)
+    return (name, b"".join(encoded[:8]), dead_letter, numbers[8], b"".join(encoded[9:12]),
+            queue.free_ns, numbers[12])
 
 
 def _level_values(machine: Machine) -> tuple:
@@ -156,8 +156,9 @@ ITEM_LAYOUTS = {
                                  _closed_values),
     ("Counters",): of_item(SectionNumber.COUNTERS, "next_delivery version", _counter_values),
     ("Settings of a queue",): of_item(
-        SectionNumber.SETTINGS, "queue settings dead_letter expired limits free_ns",
-        _settings_values, expired=1, limits=bytes(range(24)), free_ns=((2**70).to_bytes(16), 2**70),
+        SectionNumber.SETTINGS, "queue settings dead_letter expired limits free_ns paused",
+        _settings_values, expired=1, paused=1,
+        limits=bytes(range(24)), free_ns=((2**70).to_bytes(16), 2**70),
         settings=b"".join(number.to_bytes(8, "big") for number in (5, 6, 7, 8, 1, 9, 10, 11))),
     ("Messages of a priority",): of_item(
         SectionNumber.LEVELS, "queue priority ids messages", _level_values, ("count", "lengths"),

@@ -92,6 +92,13 @@ class Burst(PoolCase):
         self.assertEqual((len(self.reasons()["fail"]), found.ready, found.leased, found.delayed),
                          (3, 0, 0, 1))
 
+    def test_it_ends_at_a_paused_queue_even_if_that_has_a_limit(self):
+        paused = self.client.queue("paused")
+        paused.configure(rate="1/h", paused=True)
+        paused.enqueue_batch(["queue"] * 2)
+        self.burst("queue", queues=["paused", "jobs"])
+        self.assertEqual((self.seen(), paused.size().messages), (["jobs"], 2))
+
     def test_it_ends_even_if_asking_all_queues_takes_longer_than_a_tick(self):
         self.enterContext(mock.patch.object(supervisor, "_TICK_S", 0.001))
         self.burst(queues=[f"empty {number}" for number in range(50)])

@@ -219,6 +219,8 @@ class JobInvariants:
                 if settings.rate_per_day:
                     self._rated_queue |= {number: name for number, _ in one.delivered()}
                 if name not in changed:
+                    if settings.paused:
+                        self._fail("a paused queue delivers nothing", f"{name!r} gave {count}")
                     self._check_rate(name, settings.rate_per_day, [now_ms] * count)
                     leased = _leased(held, name)
                     if 0 < settings.leased_max < leased:
@@ -250,7 +252,7 @@ class JobInvariants:
             settings = self._settings(name)
             queue = executor.queues.by_name[name]
             if not queue.ready() or executor.throttle.stops_waiters(name, queue) or (
-                    0 < settings.leased_max <= _leased(held, name)):
+                    settings.paused or 0 < settings.leased_max <= _leased(held, name)):
                 continue
             pause_ms = settings.rate_per_day and -(-_DAY_MS // settings.rate_per_day)
             latest_ms = max(self.machine.time_ms, self._last_delivery_ms.get(name, 0) + pause_ms)

@@ -7,7 +7,7 @@ from raftnet.wire import commands, jobs, kvcommands, queuecommands, schedules, t
 from raftnet.wire.commands import Status
 from raftnet.wire.operations import Operation
 from raftnet.wire.pages import START, Cursor
-from raftnet.wire.queuecommands import Setting
+from raftnet.wire.queuecommands import SETTING_SINCE, Setting
 from raftnet.wire.schedules import Schedule
 from tools.simulation.calendars import CRONS, INTERVALS, ZONE
 from tools.simulation.workers import SimulatedWorker
@@ -26,6 +26,8 @@ _LIMITS = {Setting.GROUP_LIMIT: (1, 1, 1, 1, 2, 3, 0), Setting.LEASED_MAX: (0, 0
            Setting.RATE_PER_DAY: (0, 0, _PER_SECOND, 3 * _PER_SECOND, 20 * _PER_SECOND)}
 _WORK = (("enqueue_tagged", 36), ("ack_with", 24), ("lease", 10), ("dequeue", 4), ("limit", 5),
          ("subscribe", 4), ("schedule", 4), ("job_key", 3), ("WAIT", 4))
+# Only every seventh seed pauses queues, because a paused queue exercises little else.
+PAUSES_EVERY, _PAUSE_SHARE = 7, 12
 
 
 class JobWorker(SimulatedWorker):
@@ -38,6 +40,9 @@ class JobWorker(SimulatedWorker):
         self._has_begun = False
         # Only another rule gives a schedule a new version, which a TICK in flight must notice.
         self._first_rule = b"every 3s" if number % 2 else b"every 2s"
+        if cluster.seed % PAUSES_EVERY == 0:
+            self.WORDS += ("pause",) * _PAUSE_SHARE
+            self.SINGLE_WORDS += ("pause",) * _PAUSE_SHARE
         super().__init__(cluster, number)
 
     def _next(self) -> None:
@@ -98,6 +103,12 @@ class JobWorker(SimulatedWorker):
         setting = self._pick(list(_LIMITS))
         return queuecommands.encode_configure(self._queue(),
                                               {setting: self._pick(_LIMITS[setting])})
+
+    def _pause(self) -> bytes:
+        if self.cluster.job_invariants.machine.state_version < SETTING_SINCE[Setting.PAUSED]:
+            return self._limit()
+        return queuecommands.encode_configure(self._queue(),
+                                              {Setting.PAUSED: int(self.scheduler.chance(45))})
 
     def _subscribe(self) -> bytes:
         chance = self.scheduler.chance

@@ -251,9 +251,9 @@ def _snapshot_object(held: HeldSnapshot) -> dict:
     "why", (Section.CLUSTER, 1, "diagnose problems and suggest fixes"),
     "Check all nodes for problems and suggest fixes. Prints one finding per line, the most "
     "important first. Exits with status 0 if all is well, 1 if there is a problem, and 4 if no "
-    "node responds. Also prints notes about new dead letters, queues without a consumer, and jobs "
-    "that have been running for over an hour; notes do not change the exit status. In a sharded "
-    "store, it checks every shard.",
+    "node responds. Also prints notes about new dead letters, queues that are paused or have no "
+    "consumer, and jobs that have been running for over an hour; notes do not change the exit "
+    "status. In a sharded store, it checks every shard.",
     asks_all_nodes=True,
     examples=("why", "why -s 10.0.0.1:5001"))
 def why(client: Client, arguments: argparse.Namespace, output: Output) -> int:

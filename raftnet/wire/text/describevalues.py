@@ -116,6 +116,8 @@ def _readable_setting(name: str, value: int | str) -> str:
         value = readable_size(value, exact=True)
     elif name == "rate_per_day":
         value = readable_rate(value)
+    elif name == "paused":
+        value = "yes" if value else "no"
     elif name in ("overflow", "expired"):
         value = value.replace("_", "-")
     name = {"messages_max": "max_messages", "bytes_max": "max_bytes", "leased_max": "max_leased",

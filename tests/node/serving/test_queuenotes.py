@@ -135,6 +135,18 @@ class NoConsumerTest(NotesCase):
             ("the queue q has no consumer: 2 messages ready, the oldest for 1 min. Start a "
             "consumer, or show the messages with `inspect -q q`")])
 
+    def test_a_paused_queue_is_noted_instead(self):
+        self.configure(paused=1)
+        self.assertEqual([note.text for note in self.notes()],
+                         ["the queue q is paused: 0 messages ready"])
+        self.enqueue(b"q", b"1", b"2")
+        self.wait(HOUR)
+        self.assertEqual([note.line for note in self.notes()], [
+            ("the queue q is paused: 2 messages ready, the oldest for 1 h. Continue its "
+             "deliveries with `unpause -q q`")])
+        told = decode_statistics_reply(self.reply())
+        self.assertEqual((told.queues[0].paused, told.all_queues["paused"]), (1, 1))
+
     def test_a_delay_is_not_waiting_time(self):
         self.put(b"later", delay_ms=HOUR)
         self.wait(HOUR + MINUTE)

@@ -24,6 +24,7 @@ SETTINGS: dict[str, tuple[list[Any], str, Any]] = {
     "group-limit": ([3], "group_limit", 3),
     "max-leased": ([4], "leased_max", 4),
     "rate": ([0.5, "0.5", "30/m"], "rate_per_day", 43_200),
+    "paused": ([True, "yes", 1], "paused", True),
 }
 
 
@@ -127,7 +128,7 @@ class TransactionTest(ApiCase):
                 ({"ttl": 4 * 10**8}, 400, "the maximum time to live"),
                 ({"dead-letter": "q"}, 422, "operation 2: a queue cannot send dead letters to"),
                 *(({name: value}, 400, "operation 2: ")
-                  for name in NAMES for value in (-1, True, [], {}))):
+                  for name in NAMES for value in (-1, 2 if name == "paused" else True, [], {}))):
             found = await self.execute(first, {"configure": "q", "settings": settings})
             self.assertEqual(found.status, status, settings)
             self.assertIn(text, found.detail)

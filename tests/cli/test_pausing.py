@@ -1,0 +1,36 @@
+"""The commands pause and unpause."""
+
+from tests.cli.test_jobs import HOSTILE, JobsCase
+
+
+class PauseTest(JobsCase):
+    def test_it_stops_and_continues_deliveries(self):
+        self.out("enqueue", "-q", "mail", "hello")
+        self.assertNotIn("paused", self.out("describe", "-q", "mail"))
+        self.assertEqual(self.document("pause", "-q", "mail"), {"paused": True, "changed": True})
+        self.assertEqual(self.document("pause", "-q", "mail"), {"paused": True, "changed": False})
+        self.assertIn("paused\tyes\nbound\tpaused\n", self.out("describe", "-q", "mail"))
+        self.assertIs(self.document("configure", "-q", "mail")["paused"], True)
+        status, err = self.run_on_terminal("dequeue", "-q", "mail")
+        self.assertEqual(status, 3)
+        self.assertIn("queue mail is paused", err)
+        self.assertEqual(self.out("unpause", "-q", "mail"), "")
+        self.assertEqual(self.out("dequeue", "-q", "mail"), "hello\n")
+        self.assertEqual(self.out("configure", "-q", "mail", "--paused", "yes"), "paused\tyes\n")
+
+    def test_it_says_what_it_does_not_stop(self):
+        self.out("enqueue", "-q", "mail", "hello")
+        self.out("dequeue", "-q", "mail", "--lease", "1m")
+        self.assert_one_line(0, "in flight are not stopped: 1", "pause", "-q", "mail")
+        self.out("subscribe", "-q", "mail", "news")
+        self.assert_one_line(0, "is a topic", "pause", "-q", "news")
+
+    def test_a_wrong_name_is_noticed(self):
+        self.assert_one_line(0, "was not paused", "unpause", "-q", "mial")
+        self.assertEqual(self.out("queues"), "")
+        self.assert_one_line(0, "had no messages", "pause", "-q", "mial")
+        self.assertTrue(self.run_words("unpause", "-q", HOSTILE)[2][:-1].isprintable())
+
+    def test_older_nodes_give_a_clear_error(self):
+        self.cluster.machine.state_version = 4
+        self.assert_one_line(1, "paused: ", "pause", "-q", "mail")
