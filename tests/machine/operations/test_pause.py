@@ -2,7 +2,12 @@
 
 from raftnet.wire import commands, jobs, receives
 from raftnet.wire.commands import Status
-from raftnet.wire.queuecommands import Setting, encode_ack, encode_configure, encode_lease
+from raftnet.wire.queuecommands import (
+    Setting,
+    encode_ack,
+    encode_configure,
+    encode_lease,
+)
 from raftnet.wire.queueresults import Bound
 from tests.machine.jobcase import JobCase
 from tests.machine.snapshot.test_state import copy_of
