@@ -92,7 +92,8 @@ class FileCheck:
             found = os.statvfs(self._directory)
         except OSError:
             return None
-        return found.f_bavail * found.f_frsize
+        # ramfs and some FUSE file systems report no size
+        return found.f_bavail * found.f_frsize if found.f_blocks else None
 
     def explain(self, error: StorageError) -> StorageError:
         """Return FilesLostError if the whole directory is gone, and otherwise `error`. Any thread

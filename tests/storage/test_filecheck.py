@@ -72,6 +72,14 @@ class PresenceCase(unittest.TestCase):
         self.assertNotIn("\n", str(caught.exception))
 
 
+class FreeSpaceTest(PresenceCase):
+    def test_a_file_system_without_blocks_has_unknown_space(self):
+        for blocks, available, expected in ((0, 0, None), (100, 0, 0), (100, 3, 12_288)):
+            found = os.statvfs_result((4096, 4096, blocks, available, available, 0, 0, 0, 0, 255))
+            with mock.patch.object(os, "statvfs", return_value=found):
+                self.assertEqual(self.presence.free_bytes(), expected)
+
+
 class LostTest(PresenceCase):
     """Each way to lose something. Nothing of it is seen by a write or a sync."""
 
