@@ -1,5 +1,6 @@
 """The certificate of `--https DIR`: the user's cert.pem and key.pem, or a new self-signed pair."""
 
+import base64
 import contextlib
 import ipaddress
 import os
@@ -8,6 +9,7 @@ import socket
 import ssl
 import sys
 from collections.abc import Callable, Iterable
+from datetime import UTC, datetime
 
 from raftnet.errors import RaftnetError, os_error_text
 from raftnet.security.generating import make_key_pair, write_private
@@ -20,19 +22,31 @@ _EVERY_ADDRESS = ("0.0.0.0", "::")
 _SIOCGIFADDR = 0x8915       # Linux: the IPv4 address of an interface
 # Not an authority: a client that trusts this certificate trusts no other because of it.
 _EXTENSIONS = "basicConstraints = critical, CA:FALSE\nextendedKeyUsage = serverAuth\n"
-_ANEW = "or delete both files to get a new self-signed certificate"
+_ANEW = "or delete both files and restart to get a new self-signed certificate"
+_DAYS = 820                 # macOS and iOS refuse a certificate that is valid for more than 825
+
+
+def paths_in(folder: str) -> tuple[str, str]:
+    """Return the paths of the certificate and the key."""
+    return os.path.join(folder, "cert.pem"), os.path.join(folder, "key.pem")
 
 
 def load_context(folder: str, host: str, allowed: Iterable[str],
                  say: Callable[[str], None]) -> ssl.SSLContext:
     """Return the TLS context for the files in the folder. If neither exists, make them for the
     listening `host` and the `allowed` names, and `say` so. Raises RaftnetError."""
-    certificate, key = os.path.join(folder, "cert.pem"), os.path.join(folder, "key.pem")
+    certificate, key = paths_in(folder)
     if not os.path.lexists(certificate) and not os.path.lexists(key):
         names = _names(host, allowed)
         _create(certificate, key, names)
         say(f"created a self-signed certificate for {', '.join(names)}: clients need "
             f"{certificate}, for example with curl --cacert")
+    return read_context(folder)
+
+
+def read_context(folder: str) -> ssl.SSLContext:
+    """Return the TLS context for the files in the folder. Raises RaftnetError."""
+    certificate, key = paths_in(folder)
     _check_pem(certificate, "CERTIFICATE")
     if b"ENCRYPTED" in _check_pem(key, "PRIVATE KEY"):
         raise RaftnetError(f"{key!r} is encrypted, and passphrases are not supported: decrypt it "
@@ -50,11 +64,46 @@ def load_context(folder: str, host: str, allowed: Iterable[str],
                            f"{_ANEW}") from error
 
 
+def validity(pem: bytes) -> tuple[datetime, datetime] | None:
+    """Return the start and the end of the first certificate, or None if they are unreadable. The
+    module ssl gives the dates only of a peer's certificate."""
+    block = re.search(rb"CERTIFICATE-----([^-]+)-----END", pem)
+    try:
+        whole, _ = _take_der(base64.b64decode(block[1] if block else b""))
+        fields, _ = _take_der(whole)
+        for _ in range(4 if fields[0] == 0xA0 else 3):      # [version], serial, algorithm, issuer
+            _, fields = _take_der(fields)
+        start, rest = _take_der(_take_der(fields)[0])
+        return _der_time(start), _der_time(_take_der(rest)[0])
+    except (IndexError, ValueError):
+        return None
+
+
+def _take_der(data: bytes) -> tuple[bytes, bytes]:
+    """Return the contents of the first element, and the bytes after it."""
+    start, size = 2, data[1]
+    if size > 0x80:
+        start += size - 0x80
+        size = int.from_bytes(data[2:start])
+    return data[start:start + size], data[start + size:]
+
+
+def _der_time(text: bytes) -> datetime:
+    if len(text) == len("YYMMDDHHMMSSZ"):
+        text = (b"20" if text < b"50" else b"19") + text
+    return datetime.strptime(text.decode(), "%Y%m%d%H%M%SZ").replace(tzinfo=UTC)
+
+
+def read_file(path: str) -> bytes:
+    """Return the contents of a certificate or key file. Raises OSError."""
+    with open(path, "rb") as file:
+        return file.read(_FILE_BYTES_MAX)
+
+
 def _check_pem(path: str, label: str) -> bytes:
     """Return the file's contents. Raises RaftnetError unless it has a complete block."""
     try:
-        with open(path, "rb") as file:
-            data = file.read(_FILE_BYTES_MAX)
+        data = read_file(path)
     except OSError as error:
         raise RaftnetError(f"cannot read {path!r}: {os_error_text(error)}; --https needs both "
                            f"cert.pem and key.pem: provide the file, {_ANEW}") from error
@@ -69,7 +118,8 @@ def _create(certificate: str, key: str, names: list[str]) -> None:
     folder = os.path.dirname(key)
     listed = ", ".join(f"{'IP' if _is_address(name) else 'DNS'}:{name}" for name in names)
     try:
-        key_pem, certificate_pem = make_key_pair(f"{_EXTENSIONS}subjectAltName = {listed}\n")
+        key_pem, certificate_pem = make_key_pair(f"{_EXTENSIONS}subjectAltName = {listed}\n",
+                                                 _DAYS)
         os.makedirs(folder, exist_ok=True)
         write_private(key, key_pem)
         try:

@@ -1,15 +1,14 @@
 """`raftnet web`: the HTTP API and the page of a cluster, in a process of its own, until Ctrl-C.
 
 Exit status: 0 stopped; 1 cannot listen or use the certificate, or the cluster was replaced, with
-one line; 2 wrong arguments. It prints its address on stdout, and after that only its own problems,
-on stderr.
+one line; 2 wrong arguments. It prints its address on stdout, and after that only its own problems
+and changes of its certificate, on stderr. SIGHUP loads the certificate again, and never ends it.
 """
 
 import argparse
 import asyncio
 import contextlib
 import errno
-import functools
 import logging
 import os
 import re
@@ -17,7 +16,7 @@ import signal
 import socket
 import sys
 from concurrent.futures import ThreadPoolExecutor
-from typing import NoReturn
+from typing import TYPE_CHECKING, NoReturn
 
 from raftnet import IS_CHECKOUT, VERSION, WEB_COMMAND
 from raftnet.client.aio.client import AsyncClient
@@ -45,7 +44,7 @@ from raftnet.web.auth.crosssite import ALLOW, Guard
 from raftnet.web.auth.tokendispatcher import TokenDispatcher
 from raftnet.web.http.limits import Limits
 from raftnet.web.http.messages import Request, Work
-from raftnet.web.http.server import HttpServer, Wrap
+from raftnet.web.http.server import HttpServer
 from raftnet.web.page.rings import default_folder, default_path
 from raftnet.web.page.routes import ROUTES as PAGE_ROUTES
 from raftnet.web.page.stream import Stream
@@ -54,6 +53,10 @@ from raftnet.web.shares import Shares
 from raftnet.web.sqs.dispatcher import Dispatcher, is_aws_request
 from raftnet.wire.address import format_address, parse_address
 
+if TYPE_CHECKING:
+    from raftnet.web.renewal import ServedCertificate
+
+_SIGHUP = getattr(signal, "SIGHUP", None)       # Windows lacks it
 _PROGRAM = WEB_COMMAND.removeprefix("python3 tools/")
 _HOST, _HOST_6, _PORT = "127.0.0.1", "::1", 8080
 _THREADS_MAX = 1_000            # a look-up of a name may take one of them for half a minute
@@ -73,6 +76,8 @@ For Amazon SQS clients, set AWS_ENDPOINT_URL=http://localhost:8080.
 
 def main(argv: list[str]) -> int:
     """Serve until a signal; gives the exit status."""
+    if _SIGHUP:
+        signal.signal(_SIGHUP, signal.SIG_IGN)
     parser = _parser()
     arguments = parser.parse_args(meant_words(argv, lambda: names_of(parser)))
     host, port = arguments.listen
@@ -89,15 +94,15 @@ def main(argv: list[str]) -> int:
     if arguments.read_only is None:
         arguments.read_only = is_open
     try:
-        wrap = _https(arguments, endpoint)
+        certificate = _https(arguments, endpoint)
     except RaftnetError as error:
         print(f"{_PROGRAM}: {hide_tokens(str(error))}", file=sys.stderr)
         return 1
-    return asyncio.run(_serve(endpoint, arguments, wrap))
+    return asyncio.run(_serve(endpoint, arguments, certificate))
 
 
-def _https(arguments: argparse.Namespace, endpoint: Endpoint) -> Wrap | None:
-    """Return the TLS layer of connections, or None for plain HTTP. Raises RaftnetError."""
+def _https(arguments: argparse.Namespace, endpoint: Endpoint) -> "ServedCertificate | None":
+    """Return the certificate to serve, or None for plain HTTP. Raises RaftnetError."""
     (host, port), folder = arguments.listen, arguments.https
     if folder is None:
         if is_loopback(host) or arguments.insecure:
@@ -105,20 +110,25 @@ def _https(arguments: argparse.Namespace, endpoint: Endpoint) -> Wrap | None:
         parent = (os.path.dirname(arguments.plots) if arguments.plots
                   else default_folder(endpoint.servers))
         folder = os.path.join(parent, f"web-{port}.https")
-    from raftnet.web import certificates, https  # Python may be built without ssl
-    return functools.partial(https.TlsLayer, certificates.load_context(
-        folder, host, arguments.allowed_host,
-        lambda text: print(f"{_PROGRAM}: {text}", file=sys.stderr)))
+    from raftnet.web import renewal  # Python may be built without ssl
+    return renewal.ServedCertificate(folder, host, arguments.allowed_host,
+                                     lambda text: print(f"{_PROGRAM}: {text}", file=sys.stderr))
 
 
-async def _serve(endpoint: Endpoint, arguments: argparse.Namespace, wrap: Wrap | None) -> int:
+async def _serve(endpoint: Endpoint, arguments: argparse.Namespace,
+                 certificate: "ServedCertificate | None") -> int:
     loop, stopped = asyncio.get_running_loop(), asyncio.Event()
     loop.set_default_executor(ThreadPoolExecutor(_THREADS_MAX))
     for number in (signal.SIGINT, signal.SIGTERM):
         # not loop.add_signal_handler, which Windows lacks
         signal.signal(number, lambda *_: loop.call_soon_threadsafe(stopped.set))
+    wrap = certificate.wrap if certificate else None
     (host, port), has_tokens = arguments.listen, bool(endpoint.credentials)
     async with AsyncClient(endpoint) as client, contextlib.AsyncExitStack() as stack:
+        if certificate:
+            stack.callback(asyncio.create_task(certificate.follow()).cancel)
+            if _SIGHUP:
+                signal.signal(_SIGHUP, lambda *_: loop.call_soon_threadsafe(certificate.asked.set))
         limits = Limits(connections_max=_connections_max(has_tokens))
         service, router = Service(client, shares=Shares(limits)), Router((*ROUTES, *PAGE_ROUTES))
         callers = await stack.enter_async_context(Callers(service, router)) if has_tokens else None
@@ -213,9 +223,9 @@ def _parser() -> argparse.ArgumentParser:
                         f"(default: {_HOST}:{_PORT})")
     parser.add_argument("--https", metavar="DIR", type=read_path,
                         help="serve HTTPS with DIR/cert.pem and DIR/key.pem; a self-signed "
-                        "certificate is created if neither file exists. With tokens, HTTPS is the "
-                        "default on a non-loopback address, and DIR is web-PORT.https next to the "
-                        "plots file")
+                        "certificate is created if neither file exists. Changed files are loaded "
+                        "automatically, and on SIGHUP. With tokens, HTTPS is the default on a "
+                        "non-loopback address, and DIR is web-PORT.https next to the plots file")
     parser.add_argument(ALLOW, metavar="NAME", action="append", default=[],
                         help="also accept requests for this host name, such as a proxy's "
                         "queue.example.com (repeatable)")
