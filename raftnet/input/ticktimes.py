@@ -9,6 +9,7 @@ time in a repeated hour.
 from bisect import bisect_left
 from collections.abc import Iterator
 from datetime import date, datetime, timedelta, tzinfo
+from itertools import takewhile
 from typing import NamedTuple
 
 from raftnet.input.timetable import Cron
@@ -17,6 +18,9 @@ from raftnet.input.timetable import Cron
 _END_S = 250_246_627_200
 _EPOCH = datetime.fromisoformat("1970-01-01")
 _SECOND = timedelta(seconds=1)
+_COUNTED_S = 1_461 * 86_400     # four years; the ticks of a longer time are estimated from these
+
+RuleAndZone = tuple[int | Cron, tzinfo]
 
 
 class TickTime(NamedTuple):
@@ -45,6 +49,41 @@ def next_tick(rule: int | Cron, zone: tzinfo, after_s: int,
         reached = (_reached_s(local, zone) for local in _local_times(rule, after))
         unix_s = next(each for each in reached if each > after_s)
     return TickTime(unix_s, _offset_s(zone, unix_s))
+
+
+def count_ticks(rule: int | Cron, zone: tzinfo, after_s: int, until_s: int) -> tuple[int, bool]:
+    """Return the number of ticks after one Unix time and up to another, and whether it is only an
+    estimate. The work is bounded. Only one clock change is considered, as pairs cancel out."""
+    if isinstance(rule, int):
+        return until_s // rule - after_s // rule, False
+    if until_s - after_s > _COUNTED_S:
+        count, _ = count_ticks(rule, zone, after_s, after_s + _COUNTED_S)
+        return count * (until_s - after_s) // _COUNTED_S, True
+    old_s, new_s = _offset_s(zone, after_s), _offset_s(zone, until_s)
+    if old_s == new_s:
+        return _count_local(rule, after_s + old_s, until_s + old_s), False
+    last_old_s = after_s - 1 + bisect_left(range(after_s, until_s), True,
+                                           key=lambda unix_s: _offset_s(zone, unix_s) != old_s)
+    count = _count_local(rule, after_s + old_s, last_old_s + old_s)
+    if rule.real_time:
+        return count + _count_local(rule, last_old_s + new_s, until_s + new_s), False
+    # The times in a gap, and the first one after it, are a single tick.
+    resumed_s = last_old_s + max(old_s, new_s + 1)
+    return (count + bool(_count_local(rule, last_old_s + old_s, resumed_s))
+            + _count_local(rule, resumed_s, until_s + new_s)), False
+
+
+def _count_local(rule: Cron, after_s: int, until_s: int) -> int:
+    """Return the number of matching local times after one, and up to another."""
+    after, until = _EPOCH + _SECOND * after_s, _EPOCH + _SECOND * until_s
+
+    def passed(day: date, moment: datetime) -> int:
+        if day != moment.date():
+            return len(rule.hours) * len(rule.minutes) * (day < moment.date())
+        return (bisect_left(rule.hours, moment.hour) * len(rule.minutes)
+                + (moment.hour in rule.hours) * bisect_left(rule.minutes, moment.minute + 1))
+    days = takewhile(lambda day: day <= until.date(), _days(rule, after.date()))
+    return max(0, sum(passed(day, until) - passed(day, after) for day in days))
 
 
 def _first_showing(rule: Cron, zone: tzinfo, after_s: int, fold: int) -> int:

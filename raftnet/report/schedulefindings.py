@@ -9,6 +9,7 @@ from collections.abc import Iterator
 
 from raftnet.report.clusterview import ClusterView, Finding
 from raftnet.report.statusview import duration
+from raftnet.wire import stuckschedules
 from raftnet.wire.stuckschedules import DELAYS, TABLE, TEXTS, Problem
 
 
@@ -33,3 +34,19 @@ def stuck_schedules(now: ClusterView, before: ClusterView | None) -> Iterator[Fi
             kind = "late" if problem in DELAYS else problem.name.lower()
             yield Finding(f"schedule_{kind}", f"the schedule {title.decode(errors='replace')} "
                           f"{state}: {cause}", advice, address=now.leader.address)
+
+
+def skipped_ticks(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
+    """Report the schedules that have skipped ticks under this leader, within the last day."""
+    if now.leader is None or now.server not in now.look.statistics:
+        return
+    rows = now.look.statistics[now.server].rows(stuckschedules.SKIPPED_TABLE)
+    for title, row in rows.items():
+        text = stuckschedules.skipped_text(title.decode(errors="replace"), row.get("ticks") or 0,
+                                           bool(row.get("is_estimate")))
+        ago = duration(1000 * (row.get("seconds") or 0))
+        text += f" because it was late; it caught up {ago} ago"
+        if (count := row.get("count") or 0) > len(rows):
+            text += f"; {count:,} schedules have skipped ticks"
+        yield Finding("ticks_skipped", text, stuckschedules.SKIPPED_ADVICE, False,
+                      now.leader.address)

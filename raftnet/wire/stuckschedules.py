@@ -1,4 +1,4 @@
-"""The table in which a leader's STATISTICS_REPLY names stuck schedules, and the text for each.
+"""The tables in which a leader's STATISTICS_REPLY names stuck schedules and skipped ticks.
 
 The leader's log and `why` use the same texts. A row's name describes the schedule for people.
 """
@@ -9,6 +9,10 @@ TABLE = "stuck_schedules"
 # seconds: how late or how far ahead the next tick is; count: all schedules with the same problem
 COLUMNS = ("problem", "seconds", "count")
 LATE_S = 60     # a schedule that is later than this skips ticks
+SKIPPED_TABLE = "skipped_ticks"
+# seconds: since the schedule last skipped; count: all schedules that have skipped ticks
+SKIPPED_COLUMNS = ("ticks", "is_estimate", "seconds", "count")
+SKIPPED_ADVICE = "If the skipped jobs are needed, enqueue them yourself"
 
 
 class Problem(IntEnum):
@@ -42,3 +46,9 @@ TEXTS = {
     Problem.TOO_FAR_AHEAD: ("a wrong clock has planned its next tick too far ahead",
                             "Correct the nodes' clocks, then unschedule it and set it again"),
 }
+
+
+def skipped_text(title: str, ticks: int, is_estimate: bool) -> str:
+    """Return the start of a sentence about a schedule that has skipped ticks."""
+    return (f"the schedule {title} skipped {'about ' * is_estimate}{ticks:,} "
+            f"tick{'s' * (ticks != 1)}")

@@ -5,7 +5,7 @@ from bisect import bisect_right
 from datetime import UTC, datetime, timedelta, timezone
 from zoneinfo import ZoneInfo
 
-from raftnet.input.ticktimes import next_tick
+from raftnet.input.ticktimes import count_ticks, next_tick
 from raftnet.input.timetable import parse_rule
 from tests.input.minutewalk import ZONES, calculated, needs_zones, unix, walk
 from tests.thorough import runs
@@ -29,6 +29,30 @@ def clock_changes(zone):
 
     return [changes(day, HOUR, day + DAY)[0]
             for day in changes(unix("2027-01-01"), DAY, unix("2029-01-01"))]
+
+
+class TestCounting(unittest.TestCase):
+    @needs_zones
+    def test_the_count_around_each_change_equals_the_walk(self):
+        for zone in map(ZoneInfo, ZONES):
+            for change_s in clock_changes(zone)[:2]:
+                reach_s = runs(3 * HOUR, DAY + HOUR)
+                for rule, ticks in walk(zone, change_s - reach_s, change_s + reach_s).items():
+                    times, parsed = [unix_s for unix_s, _ in ticks], parse_rule(rule)
+                    for first in range(0, len(times), 1 + len(times) // 9):
+                        ends = range(times[first], change_s + reach_s, reach_s // 12 - 1)
+                        self.assertEqual(
+                            [count_ticks(parsed, zone, times[first], end) for end in ends],
+                            [(bisect_right(times, end) - first - 1, False) for end in ends],
+                            (rule, zone, times[first]))
+
+    def test_millions_of_ticks(self):
+        start = unix("2027-01-01")
+        for rule, days, expected in (
+                ("every 7s", 7_000, (1_000 * DAY, False)), ("* * * * *", 1_000, (1_440_000, False)),
+                ("0 0 29 2 *", 1_000, (1, False)), ("* * * * *", 10**6, (1_440 * 10**6, True))):
+            self.assertEqual(count_ticks(parse_rule(rule), UTC, start, start + days * DAY),
+                             expected)
 
 
 @needs_zones

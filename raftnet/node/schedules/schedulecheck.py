@@ -9,7 +9,7 @@ from collections.abc import Callable
 from itertools import islice, takewhile
 
 from raftnet.errors import MalformedError
-from raftnet.input.ticktimes import TickTime, next_tick
+from raftnet.input.ticktimes import RuleAndZone, TickTime, next_tick
 from raftnet.input.timetable import UTC, parse_rule
 from raftnet.machine.operations.schedules import Schedules
 from raftnet.node.logs.actionlog import WARNING
@@ -40,14 +40,20 @@ def planned(schedules: Schedules, plan: Plan) -> Schedule | None:
 def tick_after(schedule: Schedule, calendar: Calendar, after_s: int,
                after_local_s: int = 0) -> TickTime | Problem:
     """Return the schedule's first tick after that time, or the reason why it has none."""
+    found = rule_and_zone(schedule, calendar)
+    if isinstance(found, Problem):
+        return found
+    return next_tick(*found, after_s, after_local_s) or Problem.TOO_FAR_AHEAD
+
+
+def rule_and_zone(schedule: Schedule, calendar: Calendar) -> RuleAndZone | Problem:
+    """Return the schedule's parsed rule and its zone, or the reason why one is unusable."""
     try:
         rule = parse_rule(schedule.rule.decode(errors="replace"))
     except MalformedError:
         return Problem.BAD_RULE
     zone = calendar.zone(UTC if isinstance(rule, int) else schedule.zone.decode(errors="replace"))
-    if zone is None:
-        return Problem.UNKNOWN_ZONE
-    return next_tick(rule, zone, after_s, after_local_s) or Problem.TOO_FAR_AHEAD
+    return Problem.UNKNOWN_ZONE if zone is None else (rule, zone)
 
 
 class ScheduleCheck:
@@ -68,8 +74,8 @@ class ScheduleCheck:
             self._state.actions.say("schedule", _warning, self._schedules.by_key[plan[2]], problem,
                                     level=WARNING)
 
-    def run(self, now_s: int) -> None:
-        """Check some more schedules, and update `NodeState.schedule_tables`."""
+    def run(self, now_s: int) -> list[Table]:
+        """Check some more schedules, and return the table of the stuck ones, if any."""
         state, schedules = self._state, self._schedules
         if state.now_ms >= self._pause_end_ms:
             until = self._clock() + SLICE_S
@@ -82,7 +88,7 @@ class ScheduleCheck:
                 self._checked, self._pause_end_ms = START, state.now_ms + _ROUND_MS
         self._problems = {plan: problem for plan, problem in self._problems.items()
                           if planned(schedules, plan)}
-        state.schedule_tables = self._tables(now_s)
+        return self._tables(now_s)
 
     def _check(self, key: Cursor, now_s: int) -> None:
         schedule, calendar = self._schedules.by_key[key], self._state.calendar
@@ -110,17 +116,17 @@ class ScheduleCheck:
         for problem, count in sorted(Counter(stuck.values()).items()):
             for next_s, _, key in islice((p for p in stuck if stuck[p] is problem), _NAMED_MAX):
                 seconds = min(abs(next_s - now_s), 1 << 63) if next_s else 0
-                rows.append((_title(self._schedules.by_key[key]).encode(),
+                rows.append((title_of(self._schedules.by_key[key]).encode(),
                              (problem, seconds, count)))
         return [Table(TABLE, COLUMNS, rows)] if rows else []
 
 
 def _warning(schedule: Schedule, problem: Problem) -> str:
     cause, advice = TEXTS[problem]
-    return f"the schedule {_title(schedule)} is stuck: {cause}. {advice}"
+    return f"the schedule {title_of(schedule)} is stuck: {cause}. {advice}"
 
 
-def _title(schedule: Schedule) -> str:
+def title_of(schedule: Schedule) -> str:
     """Return a printable text such as `report of the queue mail ("0 6 * * *", UTC)`."""
     name, queue, rule, zone = (
         text if len(text.encode()) <= _PART_BYTES_MAX

@@ -22,6 +22,7 @@ from raftnet.node.schedules.schedulecheck import (
     planned,
     tick_after,
 )
+from raftnet.node.schedules.skippedticks import SkippedTicks
 from raftnet.node.serving.gateway import Gateway, Waiter
 from raftnet.node.state import NodeState
 from raftnet.wire.schedules import Schedule, Tick, encode_tick
@@ -46,6 +47,7 @@ class Ticker:
         self._clock = clock
         self._schedules: Schedules = state.machine.executor.schedules
         self._check = ScheduleCheck(state, clock)
+        self._skipped = SkippedTicks(state)
         self._check_ms = 0
         self._waiting: list[Plan] = list(self._schedules.by_next)       # a heap
         self._in_flight: deque[tuple[Waiter, list[Plan]]] = deque()
@@ -62,7 +64,7 @@ class Ticker:
         self._propose(math.floor(now_s))
         if state.now_ms >= self._check_ms:
             self._check_ms = state.now_ms + _CHECK_MS
-            self._check.run(math.floor(now_s))
+            state.schedule_tables = self._check.run(math.floor(now_s)) + self._skipped.tables()
             if len(self._waiting) > 2 * len(self._schedules.by_key):    # mostly removed ones
                 self._waiting = sorted(p for p in self._waiting if planned(self._schedules, p))
         # Nothing waits for the requests in flight: a call follows soon after each applied entry.
@@ -89,6 +91,7 @@ class Ticker:
             for plan in self._in_flight.popleft()[1]:
                 next_s, version, key = plan
                 schedule = self._schedules.by_key.get(key)
+                self._skipped.applied(plan, schedule)
                 if schedule is None or schedule.version != version:
                     continue
                 if schedule.next_s == next_s:       # the enqueue was refused
@@ -114,6 +117,8 @@ class Ticker:
                 self._retry_later(plan, Problem.MEMORY_FULL)
             else:
                 ticks[plan], growth = command, growth + more
+                if 0 < plan[0] < now_s - LATE_S:
+                    self._skipped.proposed(plan, schedule, now_s - LATE_S)
             if self._clock() > until:
                 break
         if ticks:
