@@ -163,7 +163,7 @@ class Applier:
             self._gateway.applied(index, entry.term, applied, state.now_ms)
             if self._gateway.later or self._gateway.costly.waiting:
                 state.due_ms = 0
-        if self._access.rights:
+        if self._access.is_required:
             self._access.follow_removals()
         if applied.changes:
             self._watches.changed(state.machine.shards.first_index + index, applied.changes, held)

@@ -64,7 +64,7 @@ class Disk(Protocol):
 
 
 class Calendar(Protocol):
-    """The wall clock and the time zones. Only schedules use them."""
+    """The wall clock and the time zones. Only schedules and statistics use them."""
 
     def now_s(self) -> float:
         """Return the Unix time. It may jump in either direction."""

@@ -77,7 +77,7 @@ class Replica:
                            self.access, clock)
         self.admission = Admission(state, self.gateway, self.memory)
         self.figures = Figures(state, self.gateway, self.watches, self.reads, self.memory,
-                               ask_server)
+                               self.access, ask_server)
         self.questions = Questions(state, self.gateway, self.figures, clock)
         self.member_requests = MembershipRequests(state)
         self.applier = Applier(state, self.gateway, self.watches, self.snapshots,

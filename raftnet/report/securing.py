@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from raftnet.client.values.advice import SECRET_FILE
+from raftnet.report.clockfindings import has_expired_on
 from raftnet.report.clusterview import ClusterView, Finding, Look
 from raftnet.report.statusview import Refusal, duration
 from raftnet.wire.statistics import OUTDATED_CALLERS
@@ -45,7 +46,7 @@ def with_secret(command: str, look: Look) -> str:
 def refusals(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
     """Report nodes that refuse this client's credential, while others accept it."""
     for address, found in now.look.found.items():
-        if not isinstance(found, Refusal):
+        if not isinstance(found, Refusal) or has_expired_on(address, now):
             continue
         member = now.member_at(address)
         if member is None:

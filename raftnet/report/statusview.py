@@ -28,6 +28,8 @@ _TIMING = {"the floor": "the minimum",
 class Refusal(str):
     """The reason why a node that runs gives no status: its secret or this client's token."""
 
+    leader: str | None = None       # if the node named one
+
 
 def ask_all(endpoint: Endpoint, timeout_s: float, follow: bool,
             deadline: float = math.inf) -> dict[str, NodeStatus | str]:
@@ -50,6 +52,8 @@ def ask_all(endpoint: Endpoint, timeout_s: float, follow: bool,
         found |= ask_each(wanted, ask)
         answered = [status for status in found.values() if isinstance(status, NodeStatus)]
         named = [address for status in answered for address in named_by(status)]
+        named += [each.leader for each in found.values()
+                  if isinstance(each, Refusal) and each.leader]
         wanted = [a for a in dict.fromkeys(named) if a not in found] if follow else []
     return found
 
@@ -76,15 +80,19 @@ def _ask(node: Endpoint, deadline: float, usual_s: float) -> NodeStatus | str:
 
 def reason_of(error: RaftnetError) -> str:
     """Return why a node gave no status, as a Refusal if the credential is the cause."""
-    is_refusal = isinstance(error, RefusedError) and error.code == ErrorCode.UNAUTHENTICATED
-    return Refusal(error) if is_refusal else str(error)
+    if not isinstance(error, RefusedError) or error.code != ErrorCode.UNAUTHENTICATED:
+        return str(error)
+    refusal = Refusal(error)
+    refusal.leader = error.leader
+    return refusal
 
 
 def check_credential(found: dict[str, NodeStatus | str]) -> None:
     """Raise RefusedError if a node refuses this client's credential, and none accepts it."""
     refusals = [each for each in found.values() if isinstance(each, Refusal)]
     if refusals and not any(isinstance(each, NodeStatus) for each in found.values()):
-        raise RefusedError(ErrorCode.UNAUTHENTICATED, refusals[0])
+        # A refusal that names a leader is not the last word.
+        raise RefusedError(ErrorCode.UNAUTHENTICATED, min(refusals, key=lambda r: bool(r.leader)))
 
 
 def status_object(found: dict[str, NodeStatus | str], error: str | None = None) -> dict:

@@ -6,22 +6,24 @@ behind) is wrong after one look, and with a second look only if nothing has move
 not `wrong` is worth knowing while nothing stands still. Here are the rules about what stops a
 cluster as a whole; those about single nodes: findings.py; about secrets: securing.py; about
 schedules: schedulefindings.py; about queues: queuefindings.py and largestfindings.py; about
-shards: shardfindings.py. What a look shows: clusterview.py. The kinds of findings: kinds.py.
+shards: shardfindings.py; about clocks: clockfindings.py. What a look shows: clusterview.py. The
+kinds of findings: kinds.py.
 """
 
 import math
 from collections.abc import Iterable, Iterator
 
 from raftnet.client.blocking.link import ask_node
+from raftnet.client.core.clocks import clock
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.values.advice import AS_BEFORE, new_cluster_command
 from raftnet.errors import MalformedError, NoAnswerError, RaftnetError, RefusedError
 from raftnet.raft.membership import QUORUM_RULE_NAMES, QuorumRule, quorum
-from raftnet.report import findings, securing, shardfindings, storeview
+from raftnet.report import clockfindings, findings, securing, shardfindings, storeview
 from raftnet.report.clusterview import Finding, Look, ClusterView
 from raftnet.report.largestfindings import largest_queues
 from raftnet.report.queuefindings import queue_notes
-from raftnet.report.schedulefindings import stuck_schedules
+from raftnet.report.schedulefindings import skipped_ticks, stuck_schedules
 from raftnet.report.statusview import ask_all, ask_each
 from raftnet.wire import commands, requests
 from raftnet.wire.frames import Kind
@@ -72,6 +74,7 @@ def with_queue_notes(look: Look, endpoint: Endpoint, timeout_s: float,
     told = decode_statistics_reply(ask_node(
         endpoint.only(view.server), Kind.STATISTICS, encode_statistics(page),
         Kind.STATISTICS_REPLY, deadline, timeout_s))
+    told.received_s = clock()
     return look._replace(statistics=look.statistics | {view.server: told})
 
 
@@ -86,6 +89,7 @@ def _ask_limits(node: Endpoint, deadline: float,
         return _ask_memory(node, deadline, usual_s), None
     except (MalformedError, NoAnswerError):
         return None, None
+    told.received_s = clock()
     return memory_of(told), told
 
 
@@ -348,4 +352,5 @@ def _strangers(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
 
 _RULES = (queue_notes, _several_clusters, _digests, _same_identity, securing.refusals, _founding,
           _no_quorum, _no_leader, shardfindings.own_state, _strangers, *findings.RULES,
-          largest_queues, stuck_schedules, securing.rounds)
+          largest_queues, stuck_schedules, securing.rounds, clockfindings.differing_clocks,
+          clockfindings.expiring_tokens, skipped_ticks)

@@ -8,6 +8,9 @@ from raftnet.errors import MalformedError
 from raftnet.wire import fields
 from raftnet.wire.requests import check_end, pack_string, unpack_head, unpack_string
 
+# In the NOT_LEADER with which a follower refuses a token. Only the leader's verdict is final.
+EXPIRED_HERE = "has expired by this node's clock"
+
 _REPLY = struct.Struct(">BQ")
 
 

@@ -7,7 +7,7 @@ of a body there may be more, which nobody looks at.
 
 import struct
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from raftnet.wire.fields import encode_text, take, take_text
@@ -17,6 +17,8 @@ NOT_KNOWN = 2**64 - 1           # in the place of a number
 NUMBERS, LIMITS, PEERS, DURATIONS, QUEUES, ALL_QUEUES = (
     "numbers", "limits", "peers", "durations", "queues", "all_queues")
 OUTDATED_CALLERS = "outdated_callers"
+EXPIRING_TOKENS = "expiring_tokens"
+EXPIRING_MS = 7 * 86_400_000    # that table has the tokens in use that expire within this time
 DEAD_READY = "dead_ready"       # a column of ALL_QUEUES: the part of `ready` that is in NAME.dead
 
 _PAGE = struct.Struct(">IB")
@@ -141,6 +143,8 @@ class Statistics:
     address: str
     version: str                # of the program
     tables: list[Table]
+    # Set by a reader that compares the nodes' clocks, by its own monotonic clock.
+    received_s: float | None = field(default=None, compare=False, repr=False)
 
     def rows(self, name: str) -> dict[bytes, dict[str, int | None]]:
         """A table by row and column, in its order; {} where there is none."""

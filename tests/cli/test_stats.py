@@ -41,7 +41,7 @@ def answer(node: FakeNode, *limits: Limit) -> None:
                 tables = page.tables(machine)
         return Kind.STATISTICS_REPLY, encode_statistics_reply(Statistics(node.address, "9", [
             Table("numbers", ["value"], [(b"term", [3]), (b"voted_for", [7]),
-                                         (b"uptime_ms", [7_261_234])]),
+                                         (b"uptime_ms", [7_261_234]), (b"unix_ms", [90_000_000])]),
             Table("limits", ["used", "maximum"], [(limit.name.encode(), limit[1:])
                                                   for limit in limits]),
             Table("peers", ["node_id", "lag", "newer"], [(b"h:2", [255, NOT_KNOWN, 1])]),
@@ -136,7 +136,8 @@ Use --all to show message totals, limits, members, latencies and counters.
             "LIMIT USED MAXIMUM PERCENT", "buffer_bytes_max 512 64M 0", "keys_max 1 1,000,000 0",
             "", "MEMBER MATCH NEXT LAG LAST SEEN RTT", "h:2 - - - - -",
             "", "LATENCY COUNT AVERAGE 99 % WITHIN", "commit 200 0.50 ms 2 ms",
-            "", "COUNTER VALUE", "term 3", "voted_for 0000000000000007", "uptime 2h1m"])
+            "", "COUNTER VALUE", "term 3", "voted_for 0000000000000007", "uptime 2h1m",
+            "clock 1970-01-02T01:00:00Z"])
 
     def test_all_queues_come_page_after_page(self):
         for words, names in (([], ["c d", "e", "b", "c", "a"]),

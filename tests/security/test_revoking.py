@@ -82,6 +82,26 @@ class CheckTokenTest(EndingCase):
         self.assertIsInstance(self.verdict(self.leader, "shop", self.ids["shop"], 999), Grant)
         self.assertIn("has expired", self.verdict(self.leader, "shop", self.ids["shop"], 1_000)[1])
 
+    def test_a_follower_leaves_the_verdict_on_expiry_to_the_leader(self):
+        self.begin(3)
+        self.create("shop", expires_ms=1_000)
+        self.nodes.run_until(self.nodes.settled)
+        follower, token_id = self.followers[0], self.ids["shop"]
+        self.assertEqual([self.verdict(node, "shop", token_id, 1_000)[0]
+                          for node in (follower, self.leader)],
+                         [ErrorCode.NOT_LEADER, ErrorCode.UNAUTHENTICATED])
+        self.answer(self.connect("watcher", "shop", follower), Kind.WATCH,
+                    encode_watch(True, WatchWhat.PREFIX, 0, b""), follower)
+        self.nodes.answers = []
+        follower.replica.access.expire(1_000)
+        follower.replica.client_frame("watcher", 5, Kind.READ,
+                                      requests.encode_read(True, commands.encode_size(b"q")))
+        self.nodes.step()
+        self.assertEqual([(kind, requests.decode_error(body)[0])
+                          for kind, body in self.answers_to("watcher")],
+                         [(Kind.ERROR, ErrorCode.NOT_LEADER)] * 2)
+        self.assertEqual(follower.replica.watches.count, 0)
+
 
 class RevokingTest(EndingCase):
 

@@ -6,6 +6,7 @@ program; node ids are strings, and unknown values are null.
 """
 
 import argparse
+import time
 from collections.abc import Callable, Mapping
 
 from raftnet.cli import arguments as kinds
@@ -44,7 +45,7 @@ _HAPPENED = {"enqueued": "ENQUEUED", "delivered": "DELIVERED", "acknowledged": "
 # Titles and names that are shorter or plainer on a terminal.
 _PLAIN = {"DEAD LETTERS": "DEAD", "ACKNOWLEDGED": "ACKED", "DEAD-LETTERED": "DEAD", "OF": "MAXIMUM",
           "SILENT": "LAST SEEN", "ROUND TRIP": "RTT", "DURATION": "LATENCY", "TIMES": "COUNT",
-          "replicated_ms": "cluster_time"}
+          "replicated_ms": "cluster_time", "unix_ms": "clock"}
 
 
 @COMMANDS.add(
@@ -139,6 +140,8 @@ def _readable(name: str, number: int | None) -> str:
     """Return a number for people, in the unit that its name implies."""
     if number is None:
         return "-"
+    if name == "unix_ms":
+        return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(number // 1000))
     if name.endswith("_ms"):
         return duration(number).replace("min", "m").replace(" ", "") if number else "-"
     if "bytes" in name or name in (MEMORY, DISK):

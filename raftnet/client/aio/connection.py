@@ -250,6 +250,8 @@ async def _dial_patiently(endpoint: Endpoint, deadline: float) -> AsyncConnectio
             return await dial(endpoint, deadline - began)
         except PinError as error:
             raise authentication.mismatch(endpoint.address, error) from None
+        except authentication.ExpiredHereError as error:
+            raise error.refusal(endpoint.address) from None
         except authentication.TokenTooNewError:
             if not authentication.has_time_to_redial(began, clock(), deadline):
                 raise

@@ -297,6 +297,8 @@ def dial_patiently(endpoint: Endpoint, deadline: float, dial_s: float | None = N
             return Connection(endpoint, deadline, dial_s, greets)
         except PinError as error:
             raise authentication.mismatch(endpoint.address, error) from None
+        except authentication.ExpiredHereError as error:
+            raise error.refusal(endpoint.address) from None
         except authentication.TokenTooNewError:
             if not authentication.has_time_to_redial(began, clock(), last_try):
                 raise

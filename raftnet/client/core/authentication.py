@@ -17,9 +17,18 @@ REDIAL_S = 0.1                          # the pause after a TokenTooNewError, wi
 class TokenTooNewError(FrameError):
     """A node has not executed the token's creation yet. `leader` is an address, or ""."""
 
-    def __init__(self, leader: str) -> None:
-        super().__init__("the node does not know the token yet (it is lagging or has no leader)")
+    def __init__(self, leader: str, text: str = "the node does not know the token yet (it is "
+                 "lagging or has no leader)") -> None:
+        super().__init__(text)
         self.leader = leader
+
+
+class ExpiredHereError(TokenTooNewError):
+    """A follower's clock says that the token has expired. The leader may still accept it."""
+
+    def refusal(self, address: str) -> RefusedError:
+        """Return the error for a caller that can use no other node."""
+        return RefusedError(ErrorCode.UNAUTHENTICATED, f"{address}: {self}", self.leader or None)
 
 
 class TokenNeededError(PinError):
@@ -47,7 +56,8 @@ def read_grant(address: str, frame: Frame) -> auth.Grant:
     if kind == Kind.ERROR:
         code, leader, text = requests.decode_error(body)
         if code == ErrorCode.NOT_LEADER:
-            raise TokenTooNewError(leader)
+            raise (ExpiredHereError(leader, text) if auth.EXPIRED_HERE in text
+                   else TokenTooNewError(leader))
         raise RefusedError(code, f"{address}: {text}", leader or None)
     if kind != Kind.AUTH_REPLY:
         raise FrameError(f"{address} replied to AUTH with an unexpected frame of kind {kind}")

@@ -14,7 +14,11 @@ import random
 from collections import deque
 from typing import NamedTuple
 
-from raftnet.client.core.authentication import TokenTooNewError, mismatch
+from raftnet.client.core.authentication import (
+    ExpiredHereError,
+    TokenTooNewError,
+    mismatch,
+)
 from raftnet.client.core.exchange import Exchange
 from raftnet.client.core.networkerrors import NO_ANSWER, describe_os_error
 from raftnet.client.core.nodes import AVOID_S, Nodes
@@ -57,7 +61,7 @@ class Step(NamedTuple):
 class FailureState:
     """The failures since the last answer."""
 
-    __slots__ = ("disk_full", "leaderless", "mismatch", "problem", "since")
+    __slots__ = ("disk_full", "expiry", "leaderless", "mismatch", "problem", "since")
 
     def __init__(self) -> None:
         self.since: float | None = None     # when the first one happened
@@ -65,6 +69,7 @@ class FailureState:
         self.disk_full = False
         self.leaderless = ""                # the address of a running node that has no leader
         self.mismatch = ""                  # about a node with another secret; it may be the leader
+        self.expiry = ""                    # about a follower by whose clock the token has expired
 
     def note(self, address: str, refusal: Refusal) -> None:
         """Record that the node at `address` refused a request."""
@@ -97,6 +102,7 @@ class FailureState:
         if self.leaderless and not self.problem.startswith(f"{self.leaderless}: "):
             last = f"; {self.leaderless} has no leader{last}"
         last += f"; {self.mismatch}" if self.mismatch else ""
+        last += f"; {self.expiry}" if self.expiry not in last else ""
         if self.disk_full and exchange.known:
             return RefusedError(ErrorCode.DISK_FULL, f"the request was not executed{last}")
         problem = self.mismatch or ("no leader" if self.leaderless else self.problem or NO_ANSWER)
@@ -172,13 +178,20 @@ class LeaderSearch:
 
     def locked_out(self, address: str, error: Exception, dial_s: float) -> RefusedError | None:
         """Take the error of a failed dial. Returns the error to give up with if every known node
-        has been tried in vain, and some node's secret does not match the client's."""
+        has been tried in vain, and some node's secret does not match the client's. A link that
+        may not go to the leader also gives up if the token has expired on all of its nodes."""
         failed, known = self._failed_dials, {*self.nodes.servers, *self.nodes.learned}
         failed[address] = type(error)
         if isinstance(error, PinError):
             self.trouble.mismatch = str(mismatch(address, error))
+        elif isinstance(error, ExpiredHereError):
+            self.trouble.expiry = f"{address}: {error}"
+            if not self.redirect and all(failed.get(each) is ExpiredHereError for each in known):
+                failed.clear()
+                return error.refusal(address)
         mismatched = {each for each, kind in failed.items() if issubclass(kind, PinError)}
-        if not mismatched or not known <= failed.keys() or TokenTooNewError in failed.values():
+        if not mismatched or not known <= failed.keys() or any(
+                issubclass(kind, TokenTooNewError) for kind in failed.values()):
             return None
         if 2 * len(mismatched & known) <= len(known):
             may_be_slow = (TimeoutError in failed.values()

@@ -2,8 +2,12 @@
 
 A token ends in two steps. At once, all of its connections lose their rights, waits and watches.
 They are closed after the turn's answers have left, a few in each turn, because closing is slow.
+
+A follower's clock may be wrong. So it refuses an expired token with NOT_LEADER, which sends the
+client to the leader for the final verdict.
 """
 
+import heapq
 from itertools import islice
 
 from raftnet.errors import ErrorCode, MalformedError
@@ -12,15 +16,20 @@ from raftnet.node.auth.rights import PARTS_MAX, Rights, TooManyPartsError
 from raftnet.node.serving.gateway import Gateway
 from raftnet.node.serving.watches import Watches
 from raftnet.node.state import NodeState
-from raftnet.wire.auth import ROOT_GRANT, Grant, Role
+from raftnet.wire.auth import EXPIRED_HERE, ROOT_GRANT, Grant, Role
 from raftnet.wire.frames import Kind
 from raftnet.wire.requests import REQUEST_HEAD_BYTES, ROLE_CLIENT, decode_hello
+from raftnet.wire.statistics import EXPIRING_MS, EXPIRING_TOKENS, Table
 from raftnet.wire.tokens import serial_of
 
 CLOSED_A_TURN = 50
 _NEVER_MS = 1 << 64
+_IN_USE_MS = 7 * 86_400_000     # after a token's last connection, so that weekly jobs count
+_NAMED_MAX = 10                 # expiring tokens in the statistics
 _ADVICE = "ask the cluster's owner for a new URL (raftnet token create)"
 _EXPIRED = "the token {} has expired: " + _ADVICE
+_EXPIRED_HERE = ("the token {} " + EXPIRED_HERE + ": if that clock is wrong (see `raftnet why`), "
+                 "correct it; otherwise " + _ADVICE)
 _REVOKED = "the token {} was revoked: " + _ADVICE
 _UNKNOWN = "the token {} is unknown to this cluster: " + _ADVICE
 
@@ -35,11 +44,13 @@ class ConnectionRights:
         self.is_required = state.start.is_secured
         self.roots: set[object] = set()             # connections that are never checked
         self.rights: dict[object, Rights] = {}      # by connection, of all others
-        self.ending: dict[object, str] = {}         # connections to close, and the reason
+        self.ending: dict[object, tuple[ErrorCode, str]] = {}   # connections to close, and why
         # The tokens in use by name and ID, each with its connections in order of arrival.
         self._tokens: dict[tuple[str, int], tuple[Rights, dict[object, None]]] = {}
         self._removals = -1                 # the machine's count when its rows were last compared
         self._expiry_ms = _NEVER_MS         # no token in use expires before this Unix time
+        # By name, of tokens that expire: the ID, the expiry, and the node's time of the last use.
+        self._expiring: dict[str, tuple[int, int, int]] = {}
 
     # --- connections come and go
 
@@ -50,7 +61,8 @@ class ConnectionRights:
         row = tokens.by_name.get(name)
         if row is not None and row.id == token_id:
             if 0 < row.expires_ms <= unix_ms:
-                return ErrorCode.UNAUTHENTICATED, _EXPIRED.format(name)
+                code, text = self._expiry_refusal()
+                return code, text.format(name)
             return Grant(row.role, row.expires_ms, row.prefix)
         if is_executed:
             return ErrorCode.UNAUTHENTICATED, _REVOKED.format(name)
@@ -58,6 +70,11 @@ class ConnectionRights:
             return ErrorCode.UNAUTHENTICATED, _UNKNOWN.format(name)
         return ErrorCode.NOT_LEADER, (f"this node does not know the token {name} yet: retry on the "
                                       "leader")
+
+    def _expiry_refusal(self) -> tuple[ErrorCode, str]:
+        if self._state.why_not_serving() is None:
+            return ErrorCode.UNAUTHENTICATED, _EXPIRED
+        return ErrorCode.NOT_LEADER, _EXPIRED_HERE
 
     def admit(self, client: object, grant: Grant = ROOT_GRANT, name: str = "",
               token_id: int = 0) -> None:
@@ -71,6 +88,7 @@ class ConnectionRights:
             self._expiry_ms = min(self._expiry_ms, grant.expires_ms or _NEVER_MS)
         self.rights[client], clients = self._tokens[name, token_id]
         clients[client] = None
+        self._note_use(self.rights[client])
 
     def forget(self, client: object) -> None:
         """Forget a connection that is closed."""
@@ -78,10 +96,15 @@ class ConnectionRights:
         self.ending.pop(client, None)
         rights = self.rights.pop(client, None)
         if rights is not None:
+            self._note_use(rights)
             _, clients = self._tokens[rights.name, rights.id]
             del clients[client]
             if not clients:
                 del self._tokens[rights.name, rights.id]
+
+    def _note_use(self, rights: Rights) -> None:
+        if rights.expires_ms:
+            self._expiring[rights.name] = rights.id, rights.expires_ms, self._state.now_ms
 
     def has_ended(self, client: object) -> bool:
         """Return whether the connection needs a grant and has none."""
@@ -111,8 +134,8 @@ class ConnectionRights:
         """Return the rights of a client that is not root, or refuse its frame and return None."""
         rights = self.rights.get(client)
         if rights is None:
-            self._state.refuse(client, request_id, ErrorCode.UNAUTHENTICATED, self.ending.get(
-                client, "this connection has no valid token: reconnect"))
+            self._state.refuse(client, request_id, *self.ending.get(client, (
+                ErrorCode.UNAUTHENTICATED, "this connection has no valid token: reconnect")))
         elif kind in rights.kinds:
             return rights
         else:
@@ -141,6 +164,17 @@ class ConnectionRights:
 
     # --- tokens end
 
+    def expiring_tables(self, unix_ms: int) -> list[Table]:
+        """Return the statistics table of the tokens in use that expire soon, if there are any."""
+        since_ms = self._state.now_ms - _IN_USE_MS
+        soon = [(expires_ms, name)
+                for name, (token_id, expires_ms, used_ms) in self._expiring.items()
+                if unix_ms < expires_ms <= unix_ms + EXPIRING_MS
+                and (used_ms > since_ms or (name, token_id) in self._tokens)]
+        rows = [(name.encode(), (expires_ms, len(soon)))
+                for expires_ms, name in heapq.nsmallest(_NAMED_MAX, soon)]
+        return [Table(EXPIRING_TOKENS, ("expires_ms", "count"), rows)] if rows else []
+
     def follow_removals(self, is_new_machine: bool = False) -> None:
         """End the tokens that the machine no longer has. The machine must not be lent."""
         tokens = self._state.machine.executor.tokens
@@ -148,7 +182,10 @@ class ConnectionRights:
             self._removals = tokens.removals
             rows = tokens.by_name
             self._end([(name, token_id) for name, token_id in self._tokens
-                       if name not in rows or rows[name].id != token_id], _REVOKED)
+                       if name not in rows or rows[name].id != token_id],
+                      ErrorCode.UNAUTHENTICATED, _REVOKED)
+            self._expiring = {name: use for name, use in self._expiring.items()
+                              if name in rows and rows[name].id == use[0]}
 
     def expire(self, unix_ms: int) -> None:
         """End the connections whose tokens have expired."""
@@ -157,12 +194,13 @@ class ConnectionRights:
         expiries = {key: rights.expires_ms or _NEVER_MS
                     for key, (rights, _) in self._tokens.items()}
         self._expiry_ms = min((ms for ms in expiries.values() if ms > unix_ms), default=_NEVER_MS)
-        self._end([key for key, ms in expiries.items() if ms <= unix_ms], _EXPIRED)
+        self._end([key for key, ms in expiries.items() if ms <= unix_ms], *self._expiry_refusal())
 
-    def _end(self, keys: list[tuple[str, int]], reason: str) -> None:
-        ending: dict[object, str] = {}
+    def _end(self, keys: list[tuple[str, int]], code: ErrorCode, reason: str) -> None:
+        ending: dict[object, tuple[ErrorCode, str]] = {}
         for name, token_id in keys:
-            ending |= dict.fromkeys(self._tokens.pop((name, token_id))[1], reason.format(name))
+            ending |= dict.fromkeys(self._tokens.pop((name, token_id))[1],
+                                    (code, reason.format(name)))
         if not ending:
             return
         self._gateway.dismiss(ending)
@@ -174,8 +212,8 @@ class ConnectionRights:
 
     def close_some(self) -> None:
         """Close some connections of tokens that have ended."""
-        for client, text in list(islice(self.ending.items(), CLOSED_A_TURN)):
+        for client, refusal in list(islice(self.ending.items(), CLOSED_A_TURN)):
             if self.ending.pop(client, None) is not None:   # one closing may cause another
-                self._state.links.disconnect(client, ErrorCode.UNAUTHENTICATED, text)
+                self._state.links.disconnect(client, *refusal)
         if self.ending:
             self._state.due_ms = 0

@@ -7,6 +7,7 @@ the machine meanwhile (`Machine.is_lent`): what is looked at there is only how m
 
 from raftnet import VERSION
 from raftnet.errors import ErrorCode
+from raftnet.node.auth.connectionrights import ConnectionRights
 from raftnet.node.capacity.memory import Memory
 from raftnet.node.ports import AskServer
 from raftnet.node.serving.gateway import Gateway
@@ -34,12 +35,13 @@ class Figures:
     """Of one node. `ask_server` None: there is no server around it."""
 
     def __init__(self, state: NodeState, gateway: Gateway, watches: Watches, reads: Reads,
-                 memory: Memory, ask_server: AskServer | None):
+                 memory: Memory, access: ConnectionRights, ask_server: AskServer | None):
         self._state = state
         self._gateway = gateway
         self._watches = watches
         self._reads = reads
         self._memory = memory
+        self._access = access
         self._ask_server = ask_server
         self._next_tick_s = 0       # the earliest planned tick, when last seen; 0: none
 
@@ -67,13 +69,17 @@ class Figures:
             Table(PEERS, PEER_COLUMNS, [(member.address.encode(), self._peer(member, status))
                                         for member in status.members
                                         if member.node_id != status.node_id]),
-            Table(DURATIONS, durations.COLUMNS, timed), *self._memory.disk_tables, *queues])
+            Table(DURATIONS, durations.COLUMNS, timed), *self._memory.disk_tables,
+            *self._access.expiring_tables(self._unix_ms()), *queues])
+
+    def _unix_ms(self) -> int:
+        return max(0, int(1000 * self._state.calendar.now_s()))
 
     def _numbers(self, status: NodeStatus) -> dict[str, int]:
         state, gateway, executor = self._state, self._gateway, self._state.machine.executor
         promised = state.raft or state.store.hard_state
         numbers = {
-            "uptime_ms": state.now_ms, "starts": status.boot,
+            "uptime_ms": state.now_ms, "unix_ms": self._unix_ms(), "starts": status.boot,
             "term": promised.current_term, "voted_for": promised.voted_for,
             "is_leader": int(state.leads), "has_leader": int(bool(status.leader)),
             "leader_changes": state.leader_changes, "counted_after": state.counted_after,

@@ -46,7 +46,9 @@ class Caller:
     @property
     def is_valid(self) -> bool:
         """Whether the token may still be used."""
-        return not (self.is_closed or self.watch.is_refused or self.watch.is_locked_out)
+        watch = self.watch
+        return not (self.is_closed or watch.is_refused or watch.is_locked_out
+                    or watch.may_have_expired)
 
     def note_request(self) -> asyncio.Task[None]:
         """Count the current task as a request in flight until it ends, and return it."""
@@ -129,6 +131,10 @@ class Callers:
                 await watch.settle()
                 if watch.grant is not None and not watch.is_refused:
                     return self._add(token, watch)
+                if watch.may_have_expired and not watch.is_refused:
+                    raise Problem(503, "the token has expired by the clock of a follower, and no "
+                                  "leader is reachable to confirm that: retry later, or ask the "
+                                  "cluster's owner for a new token", RETRY)
                 is_refused |= watch.is_refused
                 is_unreachable |= not (watch.is_refused or watch.is_locked_out)
             finally:

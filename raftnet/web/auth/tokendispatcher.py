@@ -13,6 +13,7 @@ from raftnet.web.auth.callers import Caller, Callers
 from raftnet.web.auth.tokenheader import REFUSED, token_of, unauthorized
 from raftnet.web.http.messages import Problem, Request, Response, Work
 from raftnet.web.service import Service
+from raftnet.wire.auth import EXPIRED_HERE
 
 
 class TokenDispatcher:
@@ -60,6 +61,11 @@ class TokenDispatcher:
             task = caller.note_request()                # it also sends the response
             response = await (work if caller is first else caller.api.begin(head)).answer(request)
             is_stream = not isinstance(response.body, bytes)
+            if response.status == 401 and isinstance(response.body, bytes) and (
+                    EXPIRED_HERE.encode() in response.body):
+                raise Problem(503, "the token has expired by the clock of the node that you asked "
+                              "for, but not by the leader's: use another node, and correct the "
+                              "clock (see /status)")
             if response.status == 401 or is_stream and not caller.is_valid:
                 if not (caller.is_closed or caller.watch.is_disputed):
                     self._callers.drop(token)

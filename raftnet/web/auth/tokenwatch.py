@@ -4,7 +4,8 @@ It keeps an idle connection to each node, because a node ends a token's connecti
 is revoked or expires. This needs no polling and no leader, so the dashboard works without a quorum.
 
 One node's refusal is final, unless the node does not know the token at all: a shard that missed its
-creation does not, and the token still works on the others.
+creation does not, and the token still works on the others. Only the leader's verdict on expiry is
+final. If another clock says that the token has expired, it works only while some node accepts it.
 """
 
 import asyncio
@@ -14,7 +15,11 @@ from collections import defaultdict
 from collections.abc import Iterable
 
 from raftnet.client.aio.connection import AsyncConnection, dial
-from raftnet.client.core.authentication import TokenTooNewError, revocation
+from raftnet.client.core.authentication import (
+    ExpiredHereError,
+    TokenTooNewError,
+    revocation,
+)
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.errors import ErrorCode, PinError, RaftnetError, RefusedError
 from raftnet.wire.auth import Grant
@@ -56,9 +61,15 @@ class TokenWatch:
     def is_refused(self) -> bool:
         """Whether the token is wrong, revoked or expired, or no node has ever accepted it and one
         does not know it."""
-        expires_ms = self.grant.expires_ms if self.grant else 0
-        return (self._is_refused or 0 < expires_ms <= 1000 * time.time()
-                or self.grant is None and self.is_disputed)
+        return self._is_refused or self.grant is None and self.is_disputed
+
+    @property
+    def may_have_expired(self) -> bool:
+        """Whether the token has expired by the clock of a follower or of this process, and no node
+        accepts it at the moment."""
+        expires_ms, outcomes = self.grant.expires_ms if self.grant else 0, self._outcomes.values()
+        return Grant not in outcomes and (ExpiredHereError in outcomes
+                                          or 0 < expires_ms <= 1000 * time.time())
 
     @property
     def is_disputed(self) -> bool:

@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 from raftnet.client.aio import shardmap
 from raftnet.client.aio.client import AsyncClient
 from raftnet.client.aio.connection import ask_node
+from raftnet.client.core.clocks import clock
 from raftnet.errors import RaftnetError
 from raftnet.report import storeview, why
 from raftnet.report.clusterview import ClusterView, Look
@@ -97,8 +98,11 @@ class Asking:
         """What that node tells in numbers, with so many queues, as Client.statistics has them; or
         why it does not."""
         limit_s = _PAGE_S if queues else self._limits_s.get(address, NODE_S)
-        return await self._within(limit_s, address,
+        told = await self._within(limit_s, address,
                                   self._client.statistics(address, queues, **page))
+        if isinstance(told, Statistics):
+            told.received_s = clock()
+        return told
 
     async def view(self, address: str) -> View | None:
         """Return a node's own view of its store, or None if it gives none."""

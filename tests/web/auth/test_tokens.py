@@ -374,13 +374,14 @@ class Bounds(unittest.IsolatedAsyncioTestCase):
             await watch.settle()
         self.assertEqual(dial.await_count, 50 + 2)
 
-    async def test_an_expired_token_is_refused_without_any_node(self):
+    async def test_the_own_clock_ends_a_token_only_without_any_node(self):
         found = await self.callers(WEB.cluster.endpoint)
         token = WEB.token("brief", expires="1h")
-        self.assertIsNotNone(await found.check(token))
+        caller = await found.check(token)
         with mock.patch.object(tokenwatch, "time", mock.Mock(time=lambda: time.time() + 3601)):
+            self.assertIs(found.known(token), caller)
+            caller.watch.follow([f"127.0.0.1:{free_ports(1)[0]}"])
             self.assertIsNone(found.known(token))
-            self.assertIsNone(await found.check(token))
 
     async def test_an_unreachable_cluster_or_a_wrong_pin_is_not_the_callers_fault(self):
         found = await self.callers(WEB.cluster.endpoint.at([f"127.0.0.1:{free_ports(1)[0]}"]))
