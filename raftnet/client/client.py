@@ -122,7 +122,7 @@ class Client(Runner):
              prefetch: int = 1, grace_s: Time = 8.0, *, time_limit_s: Time | None = None,
              concurrency: int = 1, max_jobs: int | None = None,
              setup: Callable[[], object] | str | None = None, burst: bool = False,
-             start_limit_s: Time | None = None) -> None:
+             start_limit_s: Time | None = None, tracebacks: bool = True) -> None:
         """Run one worker pool for several queues, which take turns. `message.queue` is the name of
         a message's queue. `function` may also be an app of raftnet.tasks. Without `queues`, the
         pool serves the app's queues, or else "default". The other arguments are those of
@@ -132,7 +132,8 @@ class Client(Runner):
         served = self if queues is None else [self.queue(name) for name in names]
         WorkerPool(served, function, processes, lease_s, prefetch,
                    grace_s, time_limit_s=time_limit_s, concurrency=concurrency, max_jobs=max_jobs,
-                   setup=setup, burst=burst, start_limit_s=start_limit_s).run()
+                   setup=setup, burst=burst, start_limit_s=start_limit_s,
+                   tracebacks=tracebacks).run()
 
     def queues(self, local: str | None = None) -> list[tuple[str, int]]:
         """(name, ready messages) of every queue that holds messages, ready or not, or was

@@ -17,6 +17,7 @@ from django.db import connection, transaction
 from django.test import override_settings
 
 from raftnet.client import Client, MalformedError
+from raftnet.client.values.tracebacks import candidates
 from raftnet.tasks.django import Backend, app, exceptions, task_backends
 from tests.documents import blocks
 from tests.support.secretfiles import secret_file
@@ -261,6 +262,14 @@ class OnNodeTest(Cases, unittest.TestCase):
             found = self.queue.describe()
             return not found.ready + found.delayed + found.leased
         wait_until(is_empty, LIMIT_S, "the jobs are done")
+
+    def test_the_pool_stores_a_traceback(self):
+        self.finished(tasks.broken.enqueue(), "FAILED")
+        dead = app.client.queue("shop.dead").inspect()[1][-1]
+        key = candidates(b"shop.dead", dead)[0].key
+        item = wait_until(lambda: app.client.kv_get(key), LIMIT_S, "the traceback is stored")
+        self.assertRegex(item.text, r"(?s)^Traceback .*, in broken\n.*\nKeyError")
+        self.assert_notes(*FAILURE)
 
     def test_a_killed_worker(self):
         result = self.finished(tasks.end.enqueue("kill"))

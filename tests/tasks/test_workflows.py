@@ -12,6 +12,7 @@ from uuid import uuid4
 
 from raftnet.client import Client, JobError
 from raftnet.client.admin import shards
+from raftnet.client.values.tracebacks import candidates
 from raftnet.client.workers.pool import WorkerPool
 from tests.sharding.stores import clusters_of, store_of
 from tests.support.secretfiles import secret_file
@@ -51,7 +52,9 @@ class Workflows:
         return [message.text for message in self.client.queue(self.log).dequeue_many(1000)]
 
     def new_keys(self):
-        return sorted(key.split("/")[-2] for key in set(self.client.kv) - self.keys)
+        """Return the kinds of the new keys, except the tracebacks that a pool stores."""
+        return sorted(key.split("/")[-2] for key in set(self.client.kv) - self.keys
+                      if "/tracebacks/" not in key)
 
     def sleeper(self):
         """Return the message of the job that sleeps for an hour."""
@@ -209,6 +212,12 @@ def serve(servers, **options):
 class OnNodes(Workflows):
     def until(self, condition):
         return wait_until(condition, WAIT_S, "the jobs have ended")
+
+    def test_the_pool_stores_the_traceback_of_a_dead_letter(self):
+        self.failure(tasks.failing.enqueue(self.log))
+        (dead,) = self.client.queue("shop.dead").inspect()[1]
+        item = self.until(lambda: self.client.kv_get(candidates(b"shop.dead", dead)[0].key))
+        self.assertRegex(item.text, r"^Traceback .*\n  File .*, in failing\n(.*\n)+KeyError: 'to'")
 
 
 class RealNodeTest(OnNodes, unittest.TestCase):

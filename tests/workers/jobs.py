@@ -82,6 +82,16 @@ def fail(message, text="no route"):
     raise ValueError(text)
 
 
+def fail_with_body(message):
+    raise ValueError(message.text)
+
+
+def fail_at(message, line, kind="ValueError"):
+    """Raise an exception in this line of a file that does not exist."""
+    source = "\n" * (int(line) - 1) + f"raise {kind}({message.id})"
+    eval(compile(source, "far.py", "exec"))
+
+
 def reject(message):
     raise Reject("no such user")
 

@@ -4,18 +4,20 @@ A listing prints each reply before it sends the next request, so its length does
 """
 
 import argparse
+import contextlib
 
 from raftnet.cli import arguments as kinds
 from raftnet.cli.commands import argument, one_of
 from raftnet.cli.display import deadletterhint
-from raftnet.cli.display.messagelines import listed_lines
+from raftnet.cli.display.messagelines import listed_lines, traceback_lines
 from raftnet.cli.exitstatus import DONE, INTERRUPTED, NOTHING_THERE
 from raftnet.cli.nextcommand import command_again
 from raftnet.cli.output import Output
 from raftnet.client.calls.messages import STATES, cursor_of
 from raftnet.client.client import Client
 from raftnet.client.values.checks import COUNT_MAX, to_bytes
-from raftnet.errors import ErrorCode, NoAnswerError, RefusedError
+from raftnet.client.values.tracebacks import candidates
+from raftnet.errors import ErrorCode, NoAnswerError, RaftnetError, RefusedError
 from raftnet.report.jsonforms import inspected_object, printable
 from raftnet.wire.listings import Listed
 
@@ -27,7 +29,8 @@ OPTIONS = (
              help="list only messages with this text in their body or in a failure reason; the "
              "case of ASCII letters is ignored"),
     one_of(argument("--id", metavar="ID", type=kinds.message_id,
-                    help="show only this message, even if it has become a dead letter"),
+                    help="show only this message, even if it has become a dead letter, and an "
+                    "example traceback of its failure (on stderr, if stdout is piped)"),
            argument("--after", metavar="CURSOR", type=str.strip,
                     help="continue after this cursor or message id; if more messages follow, "
                     "stderr shows the command for the next page, and with --json each message "
@@ -128,12 +131,31 @@ class Listing:
     def _print(self, message: Listed, state: str, queue: str, now_ms: int) -> None:
         output, cursor = self._output, cursor_of(message.position)
         if output.as_json:
+            example = self._traceback(message, queue)
             self._json.add([inspected_object(message, now_ms) | {
-                "state": state, "queue": printable(to_bytes(queue)), "cursor": cursor}])
+                "state": state, "queue": printable(to_bytes(queue)), "cursor": cursor}
+                | ({"traceback": example} if example else {})])
         else:
             output.lines(listed_lines(message, state, now_ms, self._arguments.sent,
                                       output.readable))
+            if example := self._traceback(message, queue):
+                # Scripts take each indented line of a piped listing for an event.
+                for line in traceback_lines(example):
+                    (output.line if output.readable else output.say)(line)
         self._shown, self._after = self._shown + 1, cursor
+
+    def _traceback(self, message: Listed, queue: str) -> dict[str, str] | None:
+        """Return the example traceback for the message of --id, if it can be read."""
+        if self._arguments.id is None:
+            return None
+        client, index, example = self._client, self._client.read_index, None
+        for stored in candidates(to_bytes(queue), message):
+            with contextlib.suppress(RaftnetError):
+                if item := client.kv_get(stored.key, self._arguments.local):
+                    example = stored.document(item.value)
+                    break
+        client.read_index = index       # --local reports the index of the listing
+        return example
 
     def _stop(self, text: str) -> None:
         """End an incomplete listing so that the messages printed so far can be read."""

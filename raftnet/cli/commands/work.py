@@ -60,6 +60,9 @@ COMMANDS = Commands()
     argument("--grace", metavar="TIME", type=kinds.wait, default=8.0, help="time that running jobs "
              "get to finish at shutdown; after that, they are stopped and their messages are "
              "returned to the queue (default: 8s)"),
+    argument("--no-tracebacks", action="store_true", help="do not store the tracebacks of failed "
+             "jobs in the cluster, where `inspect --id` and the dashboard show them; they may "
+             "contain your users' data"),
     argument("--quiet", action="store_true", help="log only failures and warnings"),
     argument("--log-format", type=str.lower, choices=("terminal", "file", "json"),
              help="file adds the date to each time, and json writes one object per line (default: "
@@ -90,6 +93,7 @@ def work(client: Client, arguments: argparse.Namespace, output: Output) -> int:
         time_limit_s=arguments.time_limit, concurrency=arguments.concurrency,
         max_jobs=arguments.max_jobs, setup=arguments.setup, burst=arguments.burst,
         start_limit_s=arguments.start_limit, reload=arguments.reload,
+        tracebacks=not arguments.no_tracebacks,
         client_for=None if arguments.servers else client_for)
     with printed_log(output.stderr, arguments.log_format, arguments.quiet):
         try:

@@ -42,6 +42,13 @@ def listed_lines(message: Listed, state: str, now_ms: int, with_sent: bool,
             *(_escaped(_event_line(event, now_ms, duration)) for event in message.history)]
 
 
+def traceback_lines(example: dict[str, str]) -> list[str]:
+    """Return a stored traceback, indented below its label."""
+    lines = example["text"].rstrip().expandtabs().split("\n")
+    return [one_line(f"example traceback for {example['failure']}, possibly of another message:"),
+            *(f"    {one_line(line)}".rstrip() for line in lines)]
+
+
 def _details(message: Inspected, now_ms: int, with_sent: bool, duration: Duration,
              readable: bool) -> list[str]:
     task = task_object(message.message) if readable else {}

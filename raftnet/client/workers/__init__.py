@@ -6,8 +6,9 @@ The pool's own process runs none of the user's code, so that code cannot delay l
     supervisor.py   starts and replaces processes, hands out jobs, and shuts down in order
     intake.py       leases messages from the queues in turn
     settling.py     acknowledges, retries or rejects the messages of finished jobs
+    tracebacks.py   stores one traceback for each place where jobs fail
     stalls.py       lends the room of queues whose shard does not answer to the others
-    gathering.py    lets workers with very short jobs share that request
+    gathering.py    lets workers with very short jobs share the request that settles them
     pacing.py       does that in a prefetching pool, whose workers continue meanwhile
     cluster.py      sends requests in the background, and retries them
     combined.py     sends an acknowledgement and the leases that follow it in one request

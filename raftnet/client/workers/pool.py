@@ -44,7 +44,8 @@ class WorkerPool:
                  time_limit_s: Time | None = None, concurrency: int = 1,
                  max_jobs: int | None = None, setup: Function | str | None = None,
                  burst: bool = False, start_limit_s: Time | None = None, reload: bool = False,
-                 client_for: Callable[[Endpoint], ClientBase] | None = None) -> None:
+                 client_for: Callable[[Endpoint], ClientBase] | None = None,
+                 tracebacks: bool = True) -> None:
         queues = list(messages) if isinstance(messages, Sequence) else [messages]
         if not 1 <= len(queues) <= QUEUES_MAX:
             raise MalformedError(f"a pool serves 1 to {QUEUES_MAX} queues, not {len(queues)}")
@@ -67,7 +68,8 @@ class WorkerPool:
             max_jobs=None if max_jobs is None else check_count(max_jobs, "max_jobs"),
             burst=bool(burst),
             start_limit_s=_limit(start_limit_s, "start_limit_s"),
-            client_for=client_for)
+            client_for=client_for,
+            tracebacks=bool(tracebacks))
         self._main = self._reload if reload else self._supervise
         self._is_stopped = self._is_hurried = False
         self._running: tuple[asyncio.AbstractEventLoop, Supervisor] | None = None

@@ -33,6 +33,7 @@ from raftnet.client.workers.process import (
     WorkerProcess,
 )
 from raftnet.client.workers.settling import Settling
+from raftnet.client.workers.tracebacks import Tracebacks
 from raftnet.errors import ErrorCode, MalformedError, RaftnetError, RefusedError
 
 _TICK_S = 1.0
@@ -62,6 +63,7 @@ class Options(NamedTuple):
     burst: bool
     start_limit_s: float | None
     client_for: Callable[[Endpoint], ClientBase] | None
+    tracebacks: bool
 
 
 class Supervisor:
@@ -95,6 +97,7 @@ class Supervisor:
         self._settling = Settling(cluster, log, self._spawn, self._intake,
                                   None if prefetches else Gathering(),
                                   Pacing(lambda: bool(self._intake.ready)) if prefetches else None)
+        self._tracebacks = Tracebacks(cluster, log)
 
     def stop(self, hurry: bool = False) -> None:
         """Start no more jobs. With `hurry`, do not wait for the running ones either."""
@@ -240,6 +243,8 @@ class Supervisor:
             return
         if job.has_exited and job.outcome is None and self._stopping.is_set():
             job.ending = _INTERRUPTED       # it may have noticed the shutdown
+        if job.trace and self._options.tracebacks:
+            self._tracebacks.add(job)
         self._settling.add(job)     # its room is refilled when it is settled
         if not self._stopping.is_set():
             self._start_jobs()
@@ -370,7 +375,9 @@ class Supervisor:
         try:
             while self._tasks:
                 await asyncio.wait(self._tasks)
+            await self._tracebacks.finish()
         except asyncio.CancelledError:
+            self._tracebacks.abandon()
             await self._cluster.close(0.0)
             raise
         await self._cluster.close()

@@ -1,5 +1,7 @@
 """Routes for single messages: listing, searching, cancelling and promoting them."""
 
+import asyncio
+import contextlib
 from typing import Any
 from urllib.parse import urlencode
 
@@ -8,8 +10,9 @@ from raftnet.client.calls.messages import STATES
 from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.messages import IdOutcomes, MessagePage
 from raftnet.client.values.statuses import is_too_old
+from raftnet.client.values.tracebacks import candidates
 from raftnet.config import MachineConfig, WireConfig
-from raftnet.errors import ErrorCode, MalformedError, RefusedError
+from raftnet.errors import ErrorCode, MalformedError, RaftnetError, RefusedError
 from raftnet.report.jsonforms import (
     Object,
     default_dead_letter,
@@ -38,6 +41,7 @@ _REQUESTS_MAX = 20          # to the cluster for one page; each examines at most
 _BODIES_BYTES = WireConfig().result_bytes_max       # with more, a page gets no further request
 _ROW_BYTES = 200            # about the JSON of one message without its body, or of one event
 _IDS_MAX = MachineConfig().ids_per_command_max
+_TRACEBACK_S = 5.0          # then a message is returned without its traceback
 _NAMED = 10                 # failed ids in the text of an error
 _REASONS = {"unknown": "is not in this queue", "leased": "is leased", "ready": "is already ready",
             "behind": "is waiting for its turn in a group"}
@@ -75,9 +79,21 @@ async def get_message(call: Call) -> Response:
     if found is None:
         raise _absent(call)
     queue, now_ms, message = found
+    example = await _traceback(call, queue, message)
     return answers.stored(
         lambda: text_object("queue", to_bytes(queue.name))
-        | _listed_object(message, now_ms, queue.name != call.queue.name), _json_bytes(message))
+        | _listed_object(message, now_ms, queue.name != call.queue.name) | example,
+        _json_bytes(message))
+
+
+async def _traceback(call: Call, queue: AsyncQueue, message: Listed) -> Object:
+    """Return the field `traceback`, or no field if there is none that can be read."""
+    for stored in candidates(to_bytes(queue.name), message):
+        with contextlib.suppress(RaftnetError, TimeoutError):
+            async with asyncio.timeout(_TRACEBACK_S):
+                if item := await call.client.kv_get(stored.key):
+                    return {"traceback": stored.document(item.value)}
+    return {}
 
 
 async def peek(queue: AsyncQueue, count: int) -> Response:

@@ -153,13 +153,16 @@ _LISTED: dict[str, Schema] = _HISTORY | {
     "due_in_ms": _MAYBE_NUMBER, "expires_in_ms": _MAYBE_NUMBER,
     "lease": {"anyOf": [ref("Lease"), {"type": "null"}]}}
 _TASK: dict[str, Schema] = {"task": {"type": "string", "description": "the name of its task"}}
+_TRACEBACK: dict[str, Schema] = {"traceback": record(
+    dict.fromkeys(("failure", "key", "text"), _TEXT)) | {
+        "description": "an example for its newest exception, possibly of another message"}}
 
 COMPONENTS: dict[str, Schema] = {
     "Message": record(_MESSAGE, ("id", "text")),
     "PeekedMessage": record(_MESSAGE | _HISTORY, ("id", "text")) | {
         "description": "only dead letters have `origin` and `history`"},
     "ListedMessage": record(_MESSAGE | _LISTED | _TASK, ("id", "text", *_LISTED)),
-    "LocatedMessage": record(_texts("queue") | _MESSAGE | _LISTED | _TASK,
+    "LocatedMessage": record(_texts("queue") | _MESSAGE | _LISTED | _TASK | _TRACEBACK,
                              ("queue", "id", "text", *_LISTED)),
     "MessagePage": record(_texts("queue") | {
         "counts": record(dict.fromkeys((*Counts._fields, "waiting"), _NUMBER)

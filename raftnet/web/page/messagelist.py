@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 
 from raftnet.client.aio.queue import AsyncQueue
 from raftnet.client.values.checks import U64_MAX, to_bytes
+from raftnet.client.values.tracebacks import failure_in
 from raftnet.config import MachineConfig
 from raftnet.report.jsonforms import Object, printable
 from raftnet.report.tasknames import task_object
@@ -154,4 +155,5 @@ def event_object(event: Event, clock: Clock) -> Object:
     return {"time": clock.time(event.ended_ms), "consumer": printable(event.consumer),
             "attempt": event.deliveries if event.taken_ms else None,
             "held": (event.ended_ms - event.taken_ms) / 1000 if event.taken_ms else None,
-            "reason": reason_of(event), "failed": event.reason != Reason.REDRIVEN}
+            "reason": reason_of(event), "failed": event.reason != Reason.REDRIVEN,
+            "raised": bool(failure_in(event.text))}     # so a pool may have stored a traceback

@@ -1,9 +1,12 @@
 """The routes that list, search, cancel and promote single messages."""
 
+import asyncio
 import json
 from unittest import mock
 from urllib.parse import quote, urljoin
 
+from raftnet.client import AsyncClient, ErrorCode, RefusedError
+from raftnet.client.values.tracebacks import key_of
 from raftnet.web.api import messages
 from raftnet.web.auth.crosssite import Guard
 from raftnet.web.http.messages import Problem, Request
@@ -221,6 +224,23 @@ class ListingTest(MessagesCase):
         self.assertEqual(others, [{"id": number, "text": "plain"} for number in plain])
         self.assertEqual([event["text"] for event in last.pop("history")], ["KeyError"])
         self.assertEqual(last, {"id": dead, "text": "m", "origin": "jobs"})
+
+    async def test_a_message_has_its_traceback_if_that_can_be_read(self):
+        path = f"{self.path}/messages/{await self.dead_letter('m', 'KeyError: 1 (jobs.py:5)')}"
+        self.assertNotIn("traceback", (await self.get(path)).json)
+        key = key_of(b"jobs", b"KeyError (jobs.py:5)").decode()
+        await self.client.kv_put(key, b"\xff" + b"x" * 9_999)
+        self.assertEqual((await self.get(path)).json["traceback"], {
+            "failure": "KeyError (jobs.py:5)", "key": key, "text": "\\xff" + "x" * 8_191})
+
+        async def hang(_):
+            await asyncio.Event().wait()
+
+        for effect in (hang, RefusedError(ErrorCode.FORBIDDEN, "no")):
+            with (mock.patch.object(AsyncClient, "kv_get", mock.AsyncMock(side_effect=effect)),
+                  mock.patch.object(messages, "_TRACEBACK_S", 0.01)):
+                found = (await self.get(path)).json
+            self.assertEqual((found["text"], "traceback" in found), ("m", False))
 
     async def test_peek_still_works_with_older_nodes(self):
         dead = await self.dead_letter("m", "KeyError")

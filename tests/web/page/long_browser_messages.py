@@ -6,6 +6,7 @@
 import json
 import unittest
 
+from tests.support import launch
 from tests.web.page.browser import MISSING, PROGRAM, Browser
 from tests.web.page.failures import bury, ids_in
 from tests.web.page.whole import Whole
@@ -255,6 +256,30 @@ class TabsTest(unittest.TestCase):
         page.sees("Retried 1 dead letter.")
         self.assertEqual((ids_in(self.client, "mine"), ids_in(self.client, "failed")),
                          ([mine], theirs))
+
+    def test_a_dead_letter_leads_to_its_traceback_in_one_click(self):
+        queue = self.client.queue("traced")
+        queue.configure(delivery_limit=1)
+        first, second = queue.enqueue_batch([f"fail {MARKUP}\x1b[31m\u202e", "fail other"])
+        pool = launch.start(self, self.whole.cluster.addresses, "work", "-q", "traced", "--burst",
+                            "--processes", "1", "tests.workers.jobs:fail_with_body")
+        self.assertEqual(pool.wait(60), 0)
+        untraced, rejected = bury(self.client, "traced", ["KeyError: 'to' (a.py:1)", "no user"])
+        page = self.open("traced/dead")
+        self.shows(ROWS, [first, second, untraced, rejected])
+        page.click(f"#message-{second} .traceback-button")
+        text = page.wait(f"document.querySelector('#message-{second} .traceback')?.innerText")
+        self.assertRegex(text, r"^Example traceback for ValueError \(tests/workers/jobs.py:\d+\)"
+                         r"\. It may be from another message.*\n+Traceback .*\n  File .*, in fail_")
+        self.assertTrue(text.endswith(f"ValueError: fail {MARKUP}\\x1b[31m\\u202e"), text)
+        page.resize(360, 740)
+        self.shows("document.documentElement.scrollWidth", 360)
+        page.click(f"#message-{second} .traceback-button")
+        self.shows("document.querySelector('.traceback')", None)
+        page.click(f"#message-{untraced} .traceback-button")
+        page.sees("No traceback was found for this failure.")
+        self.assertIsNone(page.run(f"document.querySelector('#message-{rejected} "
+                                   ".traceback-button')"))
 
     def test_read_only_mode_has_no_actions(self):
         with Whole(1, "--read-only") as whole:

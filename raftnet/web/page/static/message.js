@@ -52,9 +52,46 @@ const step = (event, at, all) =>
     h("p", {class: "text", dir: "auto"}, event.reason),
   );
 
-// `opened` has the parts that the user has expanded with `toggle`: "text" and "history".
-export function row(message, {kind, path, now, opened, toggle, buttons, isGone}) {
+// Control characters would be invisible, or change the order of the text around them.
+const visible = text =>
+  text.replace(/(?![\n\t])[\p{Cc}\p{Bidi_Control}]/gu, each => {
+    const code = each.charCodeAt(0).toString(16);
+    return code.length > 2 ? `\\u${code.padStart(4, "0")}` : `\\x${code.padStart(2, "0")}`;
+  });
+
+// Frames are not wrapped, so that their markers stay below the code.
+const lines = text =>
+  visible(text.trimEnd())
+    .split(/(?<=\n)/)
+    .map(line => h("span", {class: line.startsWith("  ") ? "frame" : null}, line));
+
+const traceback = example =>
+  h(
+    "div",
+    {key: "traceback", class: "traceback"},
+    example
+      ? [
+          h(
+            "p",
+            {class: "about"},
+            "Example traceback for ",
+            h("bdi", {}, visible(example.failure)),
+            ". It may be from another message that failed in the same place.",
+          ),
+          h("pre", {class: "text body", dir: "ltr", tabindex: 0}, lines(example.text)),
+        ]
+      : h(
+          "p",
+          {class: "about"},
+          "No traceback was found for this failure. Worker pools store one for 14 days, " +
+            "unless that is turned off.",
+        ),
+  );
+
+// `opened` has the parts that the user has expanded with `toggle`: "text", "history", "traceback".
+export function row(message, {kind, path, now, opened, toggle, buttons, isGone, isLimited}) {
   const {id, last, cut, task} = message;
+  const hasRaised = last?.raised || opened.history?.some(event => event.raised);
   const title = h("b", {}, `#${id}`, task && [" ", name(task)]);
   const reason = kind === "dead" ? "reason final" : "reason";
   const expander = (part, label) =>
@@ -88,9 +125,11 @@ export function row(message, {kind, path, now, opened, toggle, buttons, isGone})
         {class: "about facts-line"},
         h("span", {}, facts(message, path)),
         last && expander("history", "History"),
+        !isLimited && (hasRaised || "traceback" in opened) && expander("traceback", "Traceback"),
         cut && expander("text", "text" in opened ? "Show less" : `Show all ${size(message.size)}`),
       ),
       opened.history && h("ol", {class: "history"}, opened.history.map(step)),
+      "traceback" in opened && traceback(opened.traceback),
     ),
     h("p", {class: "actions"}, buttons),
   );

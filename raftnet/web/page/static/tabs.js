@@ -147,9 +147,10 @@ export function tabs(path, wanted, redraw, changed) {
 
   async function toggle(id, part) {
     const parts = opened.get(id) ?? {};
+    const route = `${part === "traceback" ? "" : "page/"}queues/${shown.queue.path}/messages/${id}`;
     try {
       if (part in parts) delete parts[part];
-      else parts[part] = (await get(`page/queues/${shown.queue.path}/messages/${id}`))[part];
+      else parts[part] = (await get(route))[part];
     } catch (error) {
       say(error.message, true);
     }
@@ -212,6 +213,7 @@ export function tabs(path, wanted, redraw, changed) {
         toggle: part => toggle(id, part),
         buttons: gone || ACTIONS[shown.kind].map(button),
         isGone: gone,
+        isLimited: found.limited,
       });
     };
     return h(

@@ -1,0 +1,35 @@
+"""The tracebacks of 100,000 jobs that fail in one place, on three real nodes.
+
+    .ci/measure workers
+"""
+
+import subprocess
+import time
+import unittest
+
+from raftnet.client import Client
+from tests.support import launch, timelimits
+from tools.processes import LocalCluster
+
+JOBS = 100_000
+WAIT_S = 1_800
+
+
+class OnePlaceTest(unittest.TestCase):
+    def test_they_store_one_traceback(self):
+        cluster = self.enterContext(LocalCluster(3)).start()
+        client = self.enterContext(Client(cluster.addresses))
+        client.queue("jobs").configure(delivery_limit=1)
+        client.queue("jobs").enqueue_many(f"order {number}" for number in range(JOBS))
+        began = time.monotonic()
+        pool = launch.start(self, cluster.addresses, "work", "tests.workers.jobs:fail_with_body",
+                            "-q", "jobs", "--burst", "--prefetch", "100", stderr=subprocess.DEVNULL)
+        self.assertEqual(pool.wait(WAIT_S), 0)
+        took_s = time.monotonic() - began
+        self.assertEqual(client.queue("jobs.dead").size().messages, JOBS)
+        ((key, writes, value),) = client.kv_list()      # each write of any key raises the version
+        self.assertRegex(key, b"^jobs/tracebacks/")
+        self.assertRegex(value, rb"ValueError: order \d+\n$")
+        self.assertLessEqual(writes, 1 + took_s // 60)
+        timelimits.at_most(f"writes of the one traceback of {JOBS:,} failed jobs in {took_s:.0f} s",
+                           writes, 1 + took_s // 60)

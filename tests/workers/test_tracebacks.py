@@ -1,0 +1,253 @@
+"""The tracebacks that a pool stores, and how `inspect --id` shows them."""
+
+import asyncio
+import json
+import logging
+import traceback
+import unittest
+from types import SimpleNamespace
+from unittest import mock
+
+from raftnet.client import Client, ErrorCode, NoAnswerError, RefusedError
+from raftnet.client.values import tracebacks as values
+from raftnet.client.values.endings import Ending
+from raftnet.client.workers import tracebacks
+from raftnet.client.workers.pool import WorkerPool
+from raftnet.wire.frames import Kind
+from raftnet.wire.slots import slot_of
+from tests.cli.commandlines import CommandLineCase
+from tests.client.fakenode import SILENT_AFTER, Refuse, _Connection
+from tests.documents import blocks
+from tests.workers.pools import PoolCase
+
+KEY = b"mail/tracebacks/0624ee3a"       # of FAILURE; stored data depends on it
+FAILURE = b"KeyError (jobs.py:5)"
+TRACE = 'Traceback (most recent call last):\n  File "jobs.py", line 5, in mail\nKeyError: 1\n'
+
+
+class ValuesTest(unittest.TestCase):
+    def test_a_failure_is_the_type_and_the_place(self):
+        for text in (b"", b": 'to'", b": f (x) (a.py:1)", b": (", b": \xff..."):
+            self.assertEqual(values.failure_in(b"KeyError%b (jobs.py:5)" % text), FAILURE)
+        self.assertEqual(values.failure_in(b"OSError: x (a/b.py:1, from c.py:2)"),
+                         b"OSError (a/b.py:1, from c.py:2)")
+        for reason in (b"", b"time limit", b"KeyError: 'to'", b"no (really)", b" (a.py:1)"):
+            self.assertEqual(values.failure_in(reason), b"")
+
+    def test_the_key_is_on_the_queues_shard(self):
+        self.assertEqual(values.key_of(b"mail", FAILURE), KEY)
+        for queue in (b"mail", b"mail.dead", b"shop/mail", b"/", b"/a", b"\xff", b"q" * 235):
+            self.assertEqual(slot_of(values.key_of(queue, FAILURE)), slot_of(queue))
+        self.assertEqual(len(values.key_of(b"q" * 235, FAILURE)), 255)
+        self.assertEqual(values.key_of(b"q" * 236, FAILURE), b"")
+
+    def test_a_long_traceback_keeps_its_ends_and_its_last_frame(self):
+        self.assertEqual(values.stored_value(TRACE + "\udcff"), TRACE.encode() + b"\\udcff")
+
+        def ping(depth, text):
+            return pong(depth - 1, text) if depth else raises(text)
+
+        def pong(depth, text):
+            return ping(depth, text)
+
+        def raises(text):
+            raise ValueError(f"begin {text} end")
+
+        for depth, text in ((200, ""), (0, "€" * 9_999), (200, "x€\n" * 9_999), (200, "😀" * 999)):
+            try:
+                ping(depth, text)
+            except ValueError:
+                value = values.stored_value(traceback.format_exc())
+            self.assertTrue(7_000 < len(value) <= 8_192, len(value))
+            self.assertRegex(value.decode(), r"(?s)\ATraceback \(.*, in test_a_long.*, in raises\n"
+                             r".*\nValueError: begin .* end\n\Z")
+            self.assertIn(b"\n  [...]\n", value)
+
+
+class LimitsTest(unittest.IsolatedAsyncioTestCase):
+    def setUp(self):
+        self.now = 0.0
+        self.enterContext(mock.patch.object(tracebacks, "clock", lambda: self.now))
+        self.put, self.log = mock.AsyncMock(), mock.Mock()
+        self.tracebacks = tracebacks.Tracebacks(SimpleNamespace(try_once=self.put), self.log)
+
+    async def writes(self, lines, queue="mail"):
+        """Let a job fail in each of these lines, and return the number of new writes."""
+        before = self.put.call_count
+        for line in lines:
+            self.tracebacks.add(SimpleNamespace(
+                message=SimpleNamespace(queue=queue), trace=TRACE,
+                ending=Ending("nack", None, f"KeyError: {self.now} (jobs.py:{line})")))
+        await asyncio.sleep(0)
+        return self.put.call_count - before
+
+    async def test_a_key_is_refreshed_once_a_minute(self):
+        for now, expected in ((0, 1), (59.9, 0), (60, 1), (119.9, 0), (120, 1)):
+            self.now = now
+            self.assertEqual(await self.writes([5, 5]), expected, now)
+
+    async def test_a_queue_has_100_keys_until_one_expires(self):
+        self.assertEqual(await self.writes(range(150)), 100)
+        self.assertEqual(await self.writes([120], "other"), 1)
+        self.assertEqual(await self.writes([120], "q" * 236), 0)
+        self.now = 14 * 86_400 - 1
+        self.assertEqual(await self.writes(range(3, 150)), 97)
+        self.now += 1
+        self.assertEqual(await self.writes(range(3, 150)), 3)
+
+    async def test_failed_writes_are_reported_once_and_not_repeated(self):
+        self.put.side_effect = NoAnswerError("no leader", True)
+        self.assertEqual([await self.writes(range(9)) for _ in range(2)], [9, 0])
+        self.log.warn.assert_called_once()
+
+    async def test_unanswered_writes_do_not_pile_up(self):
+        async def hang(_):
+            await asyncio.Event().wait()
+
+        self.put.side_effect = hang
+        self.assertEqual(await self.writes([5]), 1)
+        self.now = 600
+        self.assertEqual(await self.writes([5]), 0)
+
+
+class StoringTest(PoolCase):
+    def stored(self):
+        return {key: value.decode() for key, _, value in self.client.kv_list()}
+
+    def answer_writes(self, answer):
+        """Let the nodes answer the writes of tracebacks like a handler of the fake node."""
+        handle = _Connection._handle
+
+        def filtered(connection, kind, request_id, body):
+            if kind == Kind.REQUEST and b"/tracebacks/" in body:
+                return connection._perform(request_id, answer)
+            return handle(connection, kind, request_id, body)
+
+        self.enterContext(mock.patch.object(_Connection, "_handle", filtered))
+
+    def test_jobs_that_fail_in_one_place_store_one_traceback(self):
+        self.enterContext(mock.patch.object(tracebacks, "clock", lambda: 0.0))
+        self.burst(*[f"fail text{number}" for number in range(200)], prefetch=50)
+        self.assertEqual(len({reason for (reason,) in self.reasons().values()}), 200)
+        ((key, text),) = self.stored().items()
+        self.assertRegex(key, rb"\Ajobs/tracebacks/[0-9a-f]{8}\Z")
+        self.assertRegex(text, r"(?s)\ATraceback .*, in fail\n.*\nValueError: text0\n\Z")
+        self.assertEqual(sum(b"/tracebacks/" in body for body in self.cluster.bodies), 1)
+        self.assertEqual(self.client.kv_get(key).expires_ms - self.cluster._now_ms(),
+                         14 * 86_400_000)
+
+    def test_each_failure_is_found_from_its_history(self):
+        failing = ["fail_at 1", "fail_at 2", "fail_at 2 KeyError", "in_block fail", "leave 1"]
+        for function in ("run", "run_async"):
+            with self.subTest(function):
+                self.burst("reject", *failing, function=function)
+                found = {}
+                for message in self.client.queue("jobs.dead").inspect(100)[1]:
+                    for stored in values.candidates(b"jobs.dead", message)[:1]:
+                        found[message.message.decode()] = self.client.kv_get(stored.key).text
+                        self.client.kv_delete(stored.key)
+                self.assertEqual((list(found), self.stored()), (failing, {}))
+                self.assertRegex(found["fail_at 2 KeyError"], r'"far.py", line 2.*\nKeyError')
+                self.client.queue("jobs.dead").purge()
+
+    def test_the_option_turns_it_off(self):
+        self.queue.enqueue("fail")
+        self.assertEqual(self.run_words("work", "tests.workers.jobs:run", "-q", "jobs", "--burst",
+                                        "--processes", "1", "--no-tracebacks")[0], 0)
+        self.assertEqual((list(self.reasons()), self.stored()), (["fail"], {}))
+        with mock.patch.object(WorkerPool, "run", autospec=True) as run:
+            for work in (self.queue.work, self.client.work):
+                work("json:loads")
+                work("json:loads", tracebacks=False)
+        self.assertEqual([call.args[0]._options.tracebacks for call in run.call_args_list],
+                         [True, False] * 2)
+
+    def test_a_refused_or_unanswered_write_changes_nothing_else(self):
+        self.enterContext(mock.patch.object(tracebacks, "LAST_WRITES_S", 0.01))
+        self.client.timeout_s = 3_600
+        for answer in (Refuse(ErrorCode.FULL), SILENT_AFTER):
+            with self.subTest(answer):
+                self.answer_writes(answer)
+                self.records.clear()
+                self.burst("fail_at 1", "fail_at 2", "nothing", grace_s=3_600)
+                self.assertEqual([job["outcome"] for job in self.logged()],
+                                 ["dead-lettered", "dead-lettered", "done"])
+                warnings = [record.msg[:31] for record in self.records
+                            if record.levelno > logging.INFO and not hasattr(record, "job")]
+                self.assertEqual(warnings, [] if answer == SILENT_AFTER else
+                                 ["jobs: cannot store a traceback "])
+                self.assertEqual(self.stored(), {})
+
+    def test_a_burst_waits_for_its_last_write(self):
+        write = tracebacks.Tracebacks._write
+
+        async def late(own, *arguments):
+            await finishing.wait()
+            await write(own, *arguments)
+
+        def finish(own, finish=tracebacks.Tracebacks.finish):
+            finishing.set()
+            return finish(own)
+
+        finishing = asyncio.Event()
+        with (mock.patch.multiple(tracebacks.Tracebacks, _write=late, finish=finish),
+              mock.patch.object(tracebacks, "LAST_WRITES_S", 60)):
+            self.burst("fail")
+        self.assertEqual(len(self.stored()), 1)
+
+
+class InspectTest(CommandLineCase):
+    LABEL = "example traceback for KeyError (jobs.py:5), possibly of another message:"
+
+    def setUp(self):
+        super().setUp()
+        self.client = self.enterContext(Client([self.leader.address]))
+        self.queue = self.client.queue("mail")
+        self.client.kv_put(KEY, TRACE)
+        self.queue.enqueue("ada")
+        self.queue.lease(600)[0].nack(3_600, "KeyError: 'to' (jobs.py:5)")
+
+    def example(self, queue="mail"):
+        status, out, err = self.run_words("inspect", "-q", queue, "--id", "1", "--json")
+        self.assertEqual((status, err), (0, ""))
+        return json.loads(out)[0].get("traceback", "left out")
+
+    def test_a_retry_and_a_dead_letter_have_it(self):
+        expected = {"failure": FAILURE.decode(), "key": KEY.decode(), "text": TRACE}
+        self.assertEqual(self.example(), expected)
+        self.queue.promote(1)
+        self.queue.lease(600)[0].reject("time limit")
+        self.assertEqual([self.example(), self.example("mail.dead")], [expected] * 2)
+        self.assertNotIn("traceback", "".join(
+            self.run_words("inspect", "-q", "mail", "--state", "dead", "--json")[1:]))
+        self.client.queue("mail.dead").lease(600)[0].nack(0, "KeyError (jobs.py:5)")
+        self.client.kv_put(KEY.replace(b"mail", b"mail.dead"), "of the dead-letter queue's pool")
+        self.assertEqual(self.example()["text"], "of the dead-letter queue's pool")
+
+    def test_escape_sequences_stay_text_and_a_pipe_keeps_its_format(self):
+        self.client.kv_put(KEY, TRACE.encode() + "\x1b[2J\r\x9b\u202e<b>\n7\tx".encode() + b"\xff")
+        lines = [self.LABEL, *(f"    {line}" for line in TRACE.splitlines()),
+                 r"    \x1b[2J\r\x9b\u202e<b>", r"    7       x\xff"]
+        words = "inspect", "-q", "mail", "--id", "1"
+        self.assertEqual(self.run_on_terminal(*words)[1].splitlines()[-6:], lines)
+        status, out, err = self.run_words(*words)
+        self.assertEqual((status, out.count("\n")), (0, 2))
+        self.assertEqual([line.partition(": ")[2] for line in err.splitlines()], lines)
+
+    def test_a_key_that_cannot_be_read_is_left_out(self):
+        for error in (RefusedError(ErrorCode.FORBIDDEN, "no"), NoAnswerError("down", True)):
+            with mock.patch.object(Client, "kv_get", side_effect=error):
+                self.assertEqual(self.example(), "left out")
+        self.client.kv_delete(KEY)
+        self.assertEqual(self.example(), "left out")
+
+
+class UnitTest(unittest.TestCase):
+    def test_systemd_keeps_the_pool_when_a_worker_runs_out_of_memory(self):
+        (unit,) = (block.text for block in blocks.read("raftnet/docs/workers.md")
+                   if "[Service]" in block.text)
+        self.assertIn("\nOOMPolicy=continue\n", unit.partition("[Service]")[2].partition("[")[0])
+
+
+if __name__ == "__main__":
+    unittest.main()
