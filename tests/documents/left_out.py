@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from tests.documents.blocks import Block
 
 DOCUMENTS = {
+    "containers.md": "tests/deploy/long_pods.py runs it, but for `docker build` and `docker run`",
     "demonstration.md": "tests/tools/test_demo.py plays the same",
     "django.md": "needs Django: tasks/long_django.py runs it",
     "files.md": "tests/wire compares its tables and examples",
@@ -24,8 +25,6 @@ BLOCKS = {
     "python3 tools/bench.py --local 3 --work backlog": "takes minutes: `.ci/measure backlog`",
     "python3 tools/bench.py --local 3 --work snapshots": "takes minutes: `.ci/measure snapshots`",
     "python3 tools/httpbench.py": "takes minutes: tests/tools/test_httpbench.py has a short run",
-    "FROM python:3.11-slim": "needs docker",
-    "docker build": "needs docker",
     "sysctl -w": "changes the machine, and needs root",
     "python3 tools/netem.py": "needs root: tests/tools/test_netem.py does the same",
     "from tools.netem import": "needs root: tests/tools/test_emulatednetwork.py does the same",
