@@ -12,8 +12,12 @@ import unittest
 from unittest import mock
 
 from raftnet.client import AsyncClient, Client, RefusedError
+from raftnet.client.core.authentication import ExpiredHereError
 from raftnet.client.core.endpoint import Endpoint
-from raftnet.errors import ErrorCode, NoAnswerError
+from raftnet.client.core.exchange import Read
+from raftnet.client.core.leadersearch import LeaderSearch
+from raftnet.client.core.nodes import Nodes
+from raftnet.errors import ErrorCode, PinError
 from raftnet.localcluster.processes import wait_until
 from raftnet.report import statusview, why
 from raftnet.security.credentials import read_url
@@ -27,6 +31,17 @@ _real = time.time
 _path = os.path.join(os.path.dirname(__file__), "".join(sys.orig_argv[2:3]).rpartition(":")[2])
 time.time = lambda: _real() + 7200 * os.path.isfile(_path)
 """
+
+
+class SearchTest(unittest.TestCase):
+    def test_followers_alone_end_no_search_and_the_timeout_names_their_reason(self):
+        search = LeaderSearch(Nodes(Endpoint(("a:1", "b:1", "c:1"))))
+        expired = ExpiredHereError("", "the token t has expired by this node's clock")
+        for address, error in (("a:1", expired), ("b:1", expired), ("c:1", PinError("other")),
+                               ("b:1", ConnectionRefusedError(111, "refused"))):
+            self.assertIsNone(search.locked_out(address, error, 1.0))
+            search.not_reached(address, error, 1.0, 0.0, 9.0)
+        self.assertIn(f"b:1: {expired}", str(search.trouble.out_of_time(Read(0, b"", 0, 1))))
 
 
 class WrongClockTest(unittest.TestCase):
@@ -88,12 +103,6 @@ class WrongClockTest(unittest.TestCase):
         with self.refused("has expired: ask"):
             statusview.check_credential(why.look_around(endpoint, LIMIT_S).found)
         self.assertEqual(self.web.ask(endpoint.credentials[0].token, "GET", "/status").status, 401)
-
-    def test_a_timeout_without_the_leader_names_the_expiry(self):
-        client = self.client(self.token(0.001), 1.5)
-        with (mock.patch.object(type(client._nodes), "way_to", return_value="127.0.0.1:0"),
-              self.assertRaisesRegex(NoAnswerError, "has expired by this node's clock")):
-            client.kv_get("key")
 
     def test_the_jump_ends_only_what_is_local_to_the_wrong_node(self):
         endpoint = self.token()
