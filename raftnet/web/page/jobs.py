@@ -42,7 +42,7 @@ async def jobs_object(client: AsyncClient, name: str, description: Description, 
         "subscribers": _links([queue for _, queue in subscribers]),
         "topics": _links([topic for topic, _ in topics]),
         "schedules": {"count": len(schedules), "first": [
-            _schedule(schedule, late_max_s)
+            schedule_row(schedule, late_max_s)
             for schedule in sorted(schedules[:_SHOWN], key=attrgetter("name"))]}}
 
 
@@ -53,6 +53,8 @@ async def _nothing() -> list:
 def _bound(description: Description, idle_s: float) -> str | None:
     """Return the limit that holds back ready messages. The description is as of the last log entry,
     so a rate may have allowed the next delivery since then."""
+    if description.bound == Bound.PAUSED:       # the view has a notice of its own for this
+        return None
     if description.bound == Bound.RATE:
         interval_s = DAY_S / int(description.settings[Setting.RATE_PER_DAY])
         if idle_s > interval_s + 1:         # idle_s is only an estimate
@@ -66,11 +68,15 @@ def _links(names: list[str]) -> Object:
         for name in map(to_bytes, names[:_SHOWN])]}
 
 
-def _schedule(schedule: Schedule, late_max_s: float) -> Object:
-    """Return a schedule's row. This machine's clock may be ahead of the leader's, so the delay is
+def lateness_s(schedule: Schedule, late_max_s: float) -> int | None:
+    """Return the delay of a late tick. This machine's clock may be ahead of the leader's, so it is
     capped at the longest one that the leader reports."""
     late_s = min(time.time() - schedule.next, late_max_s) if schedule.next else 0
+    return round(late_s) if late_s > _LATE_S else None
+
+
+def schedule_row(schedule: Schedule, late_max_s: float) -> Object:
+    """Return a schedule's row."""
     return {field: printable(to_bytes(getattr(schedule, field)))
             for field in ("name", "rule", "zone")} | {
-        "last": schedule.last, "next": schedule.next,
-        "late": round(late_s) if late_s > _LATE_S else None}
+        "last": schedule.last, "next": schedule.next, "late": lateness_s(schedule, late_max_s)}

@@ -83,8 +83,9 @@ def _activity(stream: Stream, queue: Object, line: list[Point | None]) -> Object
     """Return the figures that both the table and a queue's view show."""
     rates = _rates(stream, queue)
     return {"in": rates["enqueued"], "out": rates["acknowledged"], "failing": rates["returned"],
-            "pool": _pool(queue, rates, line)} | {column: queue[column] for column in (
-                "waiting", "oldest_ready_ms", "acknowledged", "returned")}
+            "pool": _pool(queue, rates, line), "paused": bool(queue["paused"])} | {
+        column: queue[column]
+        for column in ("waiting", "oldest_ready_ms", "acknowledged", "returned")}
 
 
 def _pool(queue: Object, rates: Object, line: list[Point | None]) -> str | None:
@@ -95,6 +96,8 @@ def _pool(queue: Object, rates: Object, line: list[Point | None]) -> str | None:
         return "idle"
     if queue["leased"]:
         return "busy"
+    if queue["paused"]:         # its backlog says nothing about its consumers
+        return None
     recent = line[-(_ACTIVE_S // STEPS[0]):]
     if rates["delivered"] or queue["ready"] and any(point and point.out for point in recent):
         return "active"

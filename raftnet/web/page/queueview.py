@@ -105,6 +105,7 @@ async def get_queue(call: Call) -> Response:
         "now": time.time(), "configured": description.configured, "ready": description.ready,
         "leased": description.leased, "delayed": description.delayed,
         "waiting": description.waiting, "dead_letters": dead_letters, "limited": not listed,
+        "paused": bool(description.settings.get(Setting.PAUSED)),
         "tabs": {"ready": description.ready, "running": description.leased,
                  **{tab: listed and listed[1].by_state[tab]
                     for tab in ("scheduled", "retrying", "waiting")},

@@ -9,7 +9,7 @@ from raftnet.web.api.call import Call
 from raftnet.web.api.parameters import short
 from raftnet.web.api.routes import Parameter
 from raftnet.web.http.messages import Response
-from raftnet.web.page import files, keys, log, queues, queueview, workers
+from raftnet.web.page import files, keys, log, queues, queueview, schedules, workers
 from raftnet.web.page.routing import number_up_to, page_route, stream_of
 
 _EVENTS = "text/event-stream; charset=utf-8"
@@ -101,6 +101,7 @@ ROUTES = (
     page_route("/page/plot", plot_all, _SPAN),
     *queueview.ROUTES,
     *workers.ROUTES,
+    *schedules.ROUTES,
     page_route("/page/queues/{queue}/plot", plot_queue, _SPAN),
     page_route("/page/log", read_log, _LIMIT, _FIND,
                Parameter("before", number_up_to(2**64), "only entries before this index"),

@@ -93,6 +93,7 @@ class Survey:
         self.time = 0.0
         self.consumers: Activities = {}
         self.rates: dict[bytes, float] = {}         # deliveries per second, by queue
+        self.paused: set[bytes] = set()
         self.left_out = {"leased": 0, "waiting": 0}
         self.is_old = False                         # the cluster has older nodes
         self._part = part
@@ -130,6 +131,7 @@ class Survey:
             _read_queue(client, leader, name, limits["leased"][name], limits["waiting"][name])
             for name, queue in active.items()))
         self.rates, self.is_old = rates, is_old
+        self.paused = {name for name, queue in counted.items() if queue["paused"]}
         self.note(now, dict(zip(active, found, strict=True)))
         for column, page in zip(self.left_out, pages, strict=True):
             total = page["all_queues"].get(column) or 0
@@ -176,6 +178,7 @@ class Survey:
         """Return a copy that also has the consumers and queues of a wider survey."""
         both = copy.copy(self)
         both.rates, both._last_seen = wider.rates | self.rates, wider._last_seen | self._last_seen
+        both.paused = wider.paused | self.paused
         both.consumers = wider.consumers | {consumer: wider.consumers.get(consumer, {}) | queues
                                             for consumer, queues in self.consumers.items()}
         return both
@@ -279,7 +282,8 @@ def _row(survey: Survey, state: str, consumer: Consumer, queues: dict[bytes, Act
         "state": state, "seen": max(each.seen for each in queues.values()),
         "waits": sum(each.waits for each in queues.values()),
         "queue_count": len(queues), "held": len(held),
-        "queues": [link_to(name) | {"rate": survey.rates.get(name, 0)} for name in sorted(first)],
+        "queues": [link_to(name) | {"rate": survey.rates.get(name, 0),
+                                    "paused": name in survey.paused} for name in sorted(first)],
         "messages": [{"id": each.id, "attempt": each.attempt, "since": round(each.since, 1),
                       "queue": link_to(each.queue), "text": _preview(each)}
                      | task_object(each.body or b"") for each in held[:MESSAGES_SHOWN]]}

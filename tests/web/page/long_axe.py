@@ -9,7 +9,7 @@ from tests.web.page.browser import Browser, Page
 from tests.web.page.whole import Whole
 
 _VIEWS = ("", "queues", "queues/jobs", "queues/jobs/running", "queues/jobs/dead", "workers",
-          "cluster", "log", "keys/a%2F/a%2Fb")
+          "schedules", "cluster", "log", "keys/a%2F/a%2Fb")
 
 
 def _faults(page: Page) -> list[str]:
@@ -35,6 +35,7 @@ def main() -> int:
         jobs.enqueue_many(["inside", "behind"], group="customer 7")
         jobs.subscribe("jobs")
         jobs.schedule("nightly", "report", cron="0 3 * * *")
+        jobs.pause()
         client.kv_put("a/b", "c")
         whole.cluster.nodes[0].kill()
         whole.cluster.leader()

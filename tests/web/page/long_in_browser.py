@@ -103,7 +103,8 @@ class PageTest(unittest.TestCase):
         queue.enqueue("plain")
         self.go("queues/grouped")
         page.sees("plain")
-        self.assertNotRegex(page.text, "behind|groups|Limits|Subscribers|Topics|Schedules")
+        self.assertNotRegex(page.run("document.querySelector('main').innerText"),
+                            "behind|groups|Limits|Subscribers|Topics|Schedules")
         queue.configure(max_leased=1)
         queue.enqueue_many(["1", "2", "3"], group=MARKUP)
         queue.lease(3_600)

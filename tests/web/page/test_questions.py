@@ -157,7 +157,7 @@ class QuestionsTest(unittest.TestCase):
             "dead-letter": "tuned.dead (default)", "delivery-limit": "20", "ttl": "1h30m",
             "max-messages": "5", "max-bytes": "64M", "overflow": "refuse", "dedup-window": "5m",
             "backoff": "250ms", "backoff-max": "10m", "expired": "dead-letter",
-            "group-limit": "1", "max-leased": "0", "rate": "0"})
+            "group-limit": "1", "max-leased": "0", "rate": "0", "paused": "no"})
         queue.configure(ttl=3_600)
         line = "configure tuned ttl 1h"
         wait_until(lambda: any(line in entry["lines"] for entry in self.get("page/log")["entries"]),

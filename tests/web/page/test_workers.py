@@ -132,6 +132,15 @@ class ClusterTest(unittest.IsolatedAsyncioTestCase):
             [(ids[0], 1, "x" + "é" * 59 + "…", "a%2F%FF"), (ids[1], 1, "<b>\\xff", "a%2F%FF")])
         self.assertAlmostEqual(messages[0]["since"], began, delta=time.time() - began + 1)
 
+    async def test_a_paused_queue_is_marked(self):
+        stopped, running = self.client.queue("p/stopped"), self.client.queue("p/running")
+        await stopped.pause()
+        for queue in (stopped, running):
+            await self.wait_at(queue.name, queue.lease(600, wait_s=60, consumer="both"))
+        (row,) = (await self.workers("p/"))["consumers"]
+        self.assertEqual({each["name"]: each["paused"] for each in row["queues"]},
+                         {"p/running": False, "p/stopped": True})
+
     async def test_older_nodes_report_leases_and_the_number_of_waits(self):
         queue = self.client.queue("old")
         number = await queue.enqueue("x")

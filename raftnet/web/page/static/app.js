@@ -2,11 +2,12 @@
 
 import {draw, h} from "./dom.js";
 import {listen} from "./live.js";
-import {clock} from "./text.js";
+import {clock, isUnnameable} from "./text.js";
 import {open as overview, sentence} from "./overview.js";
 import {open as queues} from "./queues.js";
 import {open as queue} from "./queue.js";
 import {open as workers} from "./consumers.js";
+import {open as schedules} from "./schedules.js";
 import {open as cluster} from "./cluster.js";
 import {open as log} from "./log.js";
 import {open as keys} from "./keys.js";
@@ -15,6 +16,7 @@ const VIEWS = [
   ["", "Overview", overview],
   ["queues", "Queues", queues],
   ["workers", "Workers", workers],
+  ["schedules", "Schedules", schedules],
   ["cluster", "Cluster", cluster],
   ["log", "Log", log],
   ["keys", "Keys", keys],
@@ -132,9 +134,6 @@ function beat() {
 }
 
 // --- where we are
-
-// Browsers take these names for folders, wherever they stand in an address.
-const isUnnameable = name => name === "." || name === "..";
 
 const unnameable = name => ({
   title: name,

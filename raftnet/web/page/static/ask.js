@@ -27,9 +27,11 @@ export const outdated = (moment, time) =>
   !isLed(moment) &&
   h("p", {class: "error"}, `Last updated at ${clock(time)}. The cluster has no leader.`);
 
-// Directs a request to the shard that is shown.
+// Directs a request to the shard that is shown. The list of schedules covers all shards.
 export const ofShard = path =>
-  path + (path.includes("?") ? SHARD_QUERY.replace("?", "&") : SHARD_QUERY);
+  path.startsWith("page/schedules?")
+    ? path
+    : path + (path.includes("?") ? SHARD_QUERY.replace("?", "&") : SHARD_QUERY);
 
 export async function read(path, headers) {
   try {
@@ -88,6 +90,7 @@ export function feed(path, redraw) {
     }
   }, redraw);
   const self = {data: null, error: "", ask, look, again: asked.load, end: asked.end};
+  self.isBusy = () => asked.busy;
   function ask(wanted) {
     if (wanted !== path) {
       path = wanted;
@@ -216,7 +219,7 @@ export function sure({title, text, name, button, no = "Cancel", isSafe = false})
       );
     redraw();
     dialog.setAttribute("aria-labelledby", "question-title");
-    dialog.onclose = () => end(false);
+    dialog.onclose = () => dialog.open || end(false); // if open, an earlier question was closed
     dialog.showModal();
   });
 }

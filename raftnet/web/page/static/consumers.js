@@ -2,7 +2,7 @@
 
 import {h} from "./dom.js";
 import {command, feed, outdated} from "./ask.js";
-import {count, duration, encode, figure, name, number, rate} from "./text.js";
+import {count, duration, encode, figure, name, number, pausedMark, rate} from "./text.js";
 
 const LONG_S = 3600;
 const UNNAMED = {
@@ -59,6 +59,7 @@ const queueLink = queue =>
     "li",
     {key: queue.path},
     h("a", {href: running(queue)}, name(queue.name)),
+    pausedMark(queue),
     queue.rate > 0 &&
       h("span", {class: "about", title: "Deliveries to all consumers"}, ` ${rate(queue.rate)}/s`),
   );

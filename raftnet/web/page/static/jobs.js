@@ -64,7 +64,12 @@ export const schedules = ({schedules: all}) =>
     "section",
     {key: "schedules"},
     h("h2", {}, "Schedules"),
-    h("p", {class: "about"}, "Ticks are shown in your browser's time zone."),
+    h(
+      "p",
+      {class: "about"},
+      "Ticks are shown in your browser's time zone. ",
+      h("a", {href: "#/schedules"}, "All schedules"),
+    ),
     h("ul", {}, all.first.map(schedule)),
     more(all),
   );

@@ -1,15 +1,16 @@
 // The view of one queue: its figures, messages, history and settings.
 
 import {h} from "./dom.js";
-import {act, feed, outdated, sure} from "./ask.js";
+import {act, feed, outdated, say, sure} from "./ask.js";
 import {figures} from "./figures.js";
 import {limits, schedules, subscriptions} from "./jobs.js";
 import {pastPlots, spans} from "./plot.js";
 import {settings} from "./settings.js";
 import {tabs} from "./tabs.js";
-import {count, readable} from "./text.js";
+import {count, pausedMark, readable} from "./text.js";
 
 const purgeable = ({ready, delayed, behind}) => ready + delayed + behind;
+const isDeletable = found => found.configured || !(purgeable(found) || found.leased);
 
 export function open([path, tab], redraw) {
   const api = `queues/${path}`;
@@ -69,6 +70,28 @@ export function open([path, tab], redraw) {
       h("button", {class: "main", disabled: !canAct}, "Enqueue"),
     );
 
+  async function pause(paused) {
+    await act("PUT", api, {
+      body: JSON.stringify({paused}),
+      done: () => (paused ? "The queue was paused." : "The queue was unpaused."),
+    });
+    data.again();
+  }
+
+  // Older nodes do not have the setting.
+  const pausing = ({paused, settings: all}, canAct) =>
+    "paused" in all &&
+    h(
+      "button",
+      {
+        class: paused ? "pause main" : "pause",
+        disabled: !canAct,
+        // The second click of a double click would undo the first.
+        onclick: event => event.detail < 2 && pause(!paused),
+      },
+      paused ? "Unpause" : "Pause",
+    );
+
   async function purge(found) {
     if (
       !(await sure({
@@ -90,12 +113,18 @@ export function open([path, tab], redraw) {
         title: "Delete this queue?",
         name: found.name,
         button: "Delete",
-        text: "The queue's settings will be deleted. The queue must be empty.",
+        text:
+          "The queue's settings will be deleted. The queue must be empty." +
+          (found.paused ? " New messages will be delivered, because the pause ends too." : ""),
       }))
     )
       return;
-    const answer = await act("DELETE", api, {done: () => "The queue was deleted."});
-    if (answer?.ok) location.hash = "#/queues";
+    // An emptied queue without settings does not exist any more, but its row leaves only now.
+    const refused = ({status}) => status === 404;
+    const answer = await act("DELETE", api, {refused});
+    if (!answer || !(answer.ok || refused(answer))) return;
+    say("The queue was deleted.");
+    location.hash = "#/queues";
   }
 
   const danger = (found, canAct) =>
@@ -118,7 +147,7 @@ export function open([path, tab], redraw) {
         ),
         h(
           "button",
-          {class: "danger", disabled: !canAct || !found.configured, onclick: () => forget(found)},
+          {class: "danger", disabled: !canAct || !isDeletable(found), onclick: () => forget(found)},
           "Delete queue",
         ),
       ),
@@ -165,6 +194,7 @@ export function open([path, tab], redraw) {
           {class: "tools"},
           h("a", {href: "#/queues", class: "back"}, "Queues"),
           h("h1", {}, h("bdi", {}, readable(path))),
+          found && [pausedMark(found), pausing(found, canAct)],
         ),
         data.error
           ? h("p", {class: "error", role: "alert"}, data.error)
@@ -177,6 +207,13 @@ export function open([path, tab], redraw) {
       hasGroups ||= found.groups > 0;
       return [
         heading,
+        found.paused &&
+          h(
+            "p",
+            {key: "paused", class: "bound"},
+            "This queue is paused, and delivers no messages. " +
+              "Enqueues, running jobs and times to live continue.",
+          ),
         figures(found, hasGroups),
         limits(found),
         messages.draw(found, moment.time, canAct),

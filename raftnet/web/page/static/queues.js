@@ -4,7 +4,7 @@ import {h} from "./dom.js";
 import {command, feed, outdated} from "./ask.js";
 import {aboutTotals, consumers, oldest} from "./figures.js";
 import {pastPlots, spans, spark} from "./plot.js";
-import {count, encode, figure, name, number, rate} from "./text.js";
+import {count, encode, figure, name, number, pausedMark, rate} from "./text.js";
 
 // Each has its field, its title, a hint, and the queue's tab that lists its messages.
 const COLUMNS = [
@@ -45,7 +45,11 @@ const row = (queue, columns, lines) =>
   h(
     "tr",
     {key: queue.path},
-    h("th", {scope: "row"}, h("a", {href: `#/queues/${queue.path}`}, name(queue.name))),
+    h(
+      "th",
+      {scope: "row"},
+      h("a", {href: `#/queues/${queue.path}`}, name(queue.name), pausedMark(queue)),
+    ),
     columns.map(column => cell(queue, column, lines)),
   );
 

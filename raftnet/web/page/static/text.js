@@ -70,6 +70,12 @@ export const readable = path =>
 // around it.
 export const name = text => h("bdi", {class: "name", title: text}, text);
 
+export const pausedMark = ({paused}) =>
+  paused && h("span", {class: "paused", title: "This queue delivers no messages"}, "paused");
+
+// Browsers take these names for folders, wherever they are in an address.
+export const isUnnameable = text => text === "." || text === "..";
+
 // A figure in a table: a zero is dim, so that the others stand out.
 export const figure = (value, text = number(value)) =>
   h("span", {class: value ? null : "zero", flash: value ?? undefined}, text);

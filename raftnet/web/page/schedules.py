@@ -1,0 +1,120 @@
+"""The data and route for the Schedules view: the schedules of all shards, a page at a time.
+
+Nodes can neither search nor count schedules, so all dashboards share one listing of each shard. It
+is read from the leader's own state, and less often if that takes long.
+"""
+
+import asyncio
+import time
+from math import inf
+from weakref import WeakKeyDictionary
+
+from raftnet.client import Schedule
+from raftnet.client.aio.client import AsyncClient
+from raftnet.client.calls.topics import as_text
+from raftnet.client.values.checks import COUNT_MAX, to_bytes
+from raftnet.errors import RaftnetError
+from raftnet.report.jsonforms import Object
+from raftnet.web.api import answers
+from raftnet.web.api.call import Call
+from raftnet.web.api.parameters import short
+from raftnet.web.api.routes import Parameter, Route
+from raftnet.web.http.messages import Problem, Response
+from raftnet.web.page.jobs import lateness_s, schedule_row
+from raftnet.web.page.queues import link_to, path_of
+from raftnet.web.page.routing import number_up_to, stream_of
+from raftnet.web.page.stream import Stream
+
+SHOWN = 100                 # schedules per page
+_FRESH_S = 0.9              # a little less than the time between two requests of a dashboard
+_REST = 20                  # the pause after a listing, as a multiple of its duration
+_REST_MAX_S = 5.0
+_READ_S = 10.0              # after this time, a leader counts as unreachable
+
+
+class _Listing:
+    """The schedules of one cluster. `schedules` is None if they could not be read."""
+
+    def __init__(self) -> None:
+        self.schedules: list[Schedule] | None = None
+        self.late_max_s = 0.0
+        self._lock = asyncio.Lock()
+        self._fresh_until = -inf
+
+    async def refresh(self, stream: Stream, client: AsyncClient) -> None:
+        """Read the schedules, unless that was done a moment ago."""
+        async with self._lock:
+            if time.monotonic() < self._fresh_until:
+                return
+            try:
+                await self._read(stream, client)
+            except (Problem, RaftnetError, TimeoutError):
+                self.schedules, self._fresh_until = None, time.monotonic() + _FRESH_S
+
+    async def _read(self, stream: Stream, client: AsyncClient) -> None:
+        leader = await stream.leader()
+        told = stream.report and stream.report.leader
+        numbers, began = told.numbers if told else {}, time.monotonic()
+        async with asyncio.timeout(_READ_S):
+            # Nodes that are too old for schedules count none.
+            is_empty = told and not numbers.get("schedules")
+            self.schedules = [] if is_empty else await client.schedules(None, leader)
+        self.late_max_s = numbers.get("schedule_late_ms", 0) / 1000
+        now = time.monotonic()
+        self._fresh_until = max(began + _FRESH_S, now + min(_REST * (now - began), _REST_MAX_S))
+
+
+_LISTINGS: WeakKeyDictionary[Stream, _Listing] = WeakKeyDictionary()
+
+
+async def _listing(call: Call, shard: int) -> _Listing:
+    """Return a recent listing of a shard, or with 0 of an unsharded cluster."""
+    service = shard and await call.service.shards.get(shard) or call.service
+    assert service.page is not None
+    listing = _LISTINGS.setdefault(service.page, _Listing())
+    await listing.refresh(service.page, service.client)
+    return listing
+
+
+def schedules_object(listings: dict[int, _Listing], find: str, only_late: bool,
+                     start: int) -> Object:
+    """Return the page that has the match at position `start`, or else the last page. The order is
+    by queue and name, so that a tick moves no button."""
+    find = find.casefold()
+    every = [(each, shard, lateness_s(each, listing.late_max_s) if listing.late_max_s else None)
+             for shard, listing in listings.items() for each in listing.schedules or ()]
+    # A schedule that is moving may be in the listings of two shards.
+    found = {each[:2]: (each, shard) for each, shard, late_s in every if (late_s or not only_late)
+             and (find in each.queue.casefold() or find in each.name.casefold())}
+    start = max(0, min(start, len(found) - 1)) // SHOWN * SHOWN
+    return {
+        "count": len(found), "start": start, "limit": SHOWN,
+        "late": sum(1 for _, _, late_s in every if late_s),
+        "unreachable": [shard for shard, each in listings.items() if each.schedules is None],
+        "schedules": [
+            schedule_row(each, listings[shard].late_max_s) | {
+                "path": path_of(to_bytes(each.name)), "queue": link_to(to_bytes(each.queue)),
+                "shard": shard}
+            for each, shard in map(found.__getitem__, sorted(found)[start:start + SHOWN])]}
+
+
+async def get_schedules(call: Call) -> Response:
+    """Return a page of the schedules, and the shards that could not be read."""
+    stream, given = stream_of(call), call.given
+    if stream.report is None:
+        await stream.newest()       # finds out whether the cluster is a shard
+    known = call.service.store.map
+    shards = list(known.in_use()) if known else [0]
+    listings = await asyncio.gather(*(_listing(call, shard) for shard in shards))
+    if not known and listings[0].schedules is None:
+        raise Problem(503, "The cluster has no leader that responds. Retrying automatically.")
+    return answers.document(schedules_object(
+        dict(zip(shards, listings, strict=True)), as_text(given.get("find", b"")), "late" in given,
+        given.get("start", 0)))
+
+
+ROUTES = (Route("GET", "/page/schedules", get_schedules, "data for the dashboard",
+                {200: "the data"}, (
+    Parameter("find", short, "only schedules whose name or queue contains this text"),
+    Parameter("late", str, "only schedules whose next tick is overdue"),
+    Parameter("start", number_up_to(COUNT_MAX), "position of the first schedule"))),)
