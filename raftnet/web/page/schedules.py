@@ -30,6 +30,7 @@ _FRESH_S = 0.9              # a little less than the time between two requests o
 _REST = 20                  # the pause after a listing, as a multiple of its duration
 _REST_MAX_S = 5.0
 _READ_S = 10.0              # after this time, a leader counts as unreachable
+_WAIT_S = 2.0               # for one shard of a store, so that it does not delay the others
 
 
 class _Listing:
@@ -38,18 +39,25 @@ class _Listing:
     def __init__(self) -> None:
         self.schedules: list[Schedule] | None = None
         self.late_max_s = 0.0
-        self._lock = asyncio.Lock()
+        self._reading: asyncio.Task[None] | None = None
         self._fresh_until = -inf
 
-    async def refresh(self, stream: Stream, client: AsyncClient) -> None:
-        """Read the schedules, unless that was done a moment ago."""
-        async with self._lock:
-            if time.monotonic() < self._fresh_until:
-                return
-            try:
-                await self._read(stream, client)
-            except (Problem, RaftnetError, TimeoutError):
-                self.schedules, self._fresh_until = None, time.monotonic() + _FRESH_S
+    async def refresh(self, stream: Stream, client: AsyncClient, wait_s: float | None) -> None:
+        """Read the schedules, unless that was done a moment ago. After `wait_s`, the read continues
+        in the background."""
+        if self._reading is None and time.monotonic() >= self._fresh_until:
+            self._reading = asyncio.create_task(self._try(stream, client))
+        if self._reading is not None:
+            for done in (await asyncio.wait([self._reading], timeout=wait_s))[0]:
+                done.result()
+
+    async def _try(self, stream: Stream, client: AsyncClient) -> None:
+        try:
+            await self._read(stream, client)
+        except (Problem, RaftnetError, TimeoutError):
+            self.schedules, self._fresh_until = None, time.monotonic() + _FRESH_S
+        finally:
+            self._reading = None
 
     async def _read(self, stream: Stream, client: AsyncClient) -> None:
         leader = await stream.leader()
@@ -72,7 +80,7 @@ async def _listing(call: Call, shard: int) -> _Listing:
     service = shard and await call.service.shards.get(shard) or call.service
     assert service.page is not None
     listing = _LISTINGS.setdefault(service.page, _Listing())
-    await listing.refresh(service.page, service.client)
+    await listing.refresh(service.page, service.client, _WAIT_S if shard else None)
     return listing
 
 

@@ -1,5 +1,6 @@
 """The data of the Schedules view, with fake shards."""
 
+import asyncio
 import json
 import unittest
 from types import SimpleNamespace
@@ -77,3 +78,17 @@ class SchedulesTest(unittest.IsolatedAsyncioTestCase):
             self.assertEqual([(row["queue"]["name"], row["shard"]) for row in found["schedules"]],
                              rows)
             self.assertEqual(found["unreachable"], unreachable)
+
+    async def test_a_shard_that_hangs_does_not_delay_the_others(self):
+        own, other = service_with(("a", "s", FAR_S)), service_with(("b", "s", FAR_S))
+        own.store.map = mock.Mock(in_use=lambda: [1])
+        own.shards = mock.Mock(get=mock.AsyncMock(side_effect={2: other}.get))
+        await self.get(own)
+        own.store.map, answers = mock.Mock(in_use=lambda: [1, 2]), asyncio.Event()
+        other.page.leader.side_effect = answers.wait
+        with mock.patch.object(schedules, "_WAIT_S", 0):
+            found = await asyncio.wait_for(self.get(own), 30)
+        self.assertEqual((found["count"], found["unreachable"]), (1, [2]))
+        answers.set()
+        self.assertEqual((await self.get(own))["count"], 2)
+        self.assertEqual(other.page.leader.await_count, 1)
