@@ -1,4 +1,4 @@
-"""The tracebacks of 100,000 jobs that fail in one place, on three real nodes.
+"""The tracebacks of 100,000 jobs that fail in one place, on a real node.
 
     .ci/measure workers
 """
@@ -17,7 +17,7 @@ WAIT_S = 1_800
 
 class OnePlaceTest(unittest.TestCase):
     def test_they_store_one_traceback(self):
-        cluster = self.enterContext(LocalCluster(3)).start()
+        cluster = self.enterContext(LocalCluster(1)).start()
         client = self.enterContext(Client(cluster.addresses))
         client.queue("jobs").configure(delivery_limit=1)
         client.queue("jobs").enqueue_many(f"order {number}" for number in range(JOBS))

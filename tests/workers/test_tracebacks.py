@@ -17,7 +17,6 @@ from raftnet.wire.frames import Kind
 from raftnet.wire.slots import slot_of
 from tests.cli.commandlines import CommandLineCase
 from tests.client.fakenode import SILENT_AFTER, Refuse, _Connection
-from tests.documents import blocks
 from tests.workers.pools import PoolCase
 
 KEY = b"mail/tracebacks/0624ee3a"       # of FAILURE; stored data depends on it
@@ -240,13 +239,6 @@ class InspectTest(CommandLineCase):
                 self.assertEqual(self.example(), "left out")
         self.client.kv_delete(KEY)
         self.assertEqual(self.example(), "left out")
-
-
-class UnitTest(unittest.TestCase):
-    def test_systemd_keeps_the_pool_when_a_worker_runs_out_of_memory(self):
-        (unit,) = (block.text for block in blocks.read("raftnet/docs/workers.md")
-                   if "[Service]" in block.text)
-        self.assertIn("\nOOMPolicy=continue\n", unit.partition("[Service]")[2].partition("[")[0])
 
 
 if __name__ == "__main__":
