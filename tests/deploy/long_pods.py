@@ -18,7 +18,7 @@ from tests.deploy.standins import Compose, Kubernetes, checked
 from tests.support import timelimits
 from tools.processes import wait_until
 
-STALE_S = 20.0 if timelimits.VARIABLE in os.environ else 2.0
+STALE_S = 20.0 if timelimits.VARIABLE in os.environ else 1.0
 # Enqueues numbers until SIGTERM, and prints each with its time. `example` is the pool's queue.
 # Every tenth number goes through a new client, which may first dial an old address.
 PRODUCER = """

@@ -11,7 +11,6 @@ import time
 
 from tests.deploy import yamlsubset
 from tests.deploy.containers import ENTRYPOINT, USER, WAIT_S
-from tools.processes import wait_until
 
 NAMESPACE = "shop"
 _PROBE_EVERY_S = 1.5        # more often than the files say, so that a wrong pass is not missed
@@ -23,13 +22,13 @@ def checked(done):
     return done.stdout
 
 
-def wait_for_probe(container, probe):
+def wait_for_probe(container, probe, every_s=_PROBE_EVERY_S):
     """Repeat a probe until it passes. `probe()` returns why it fails, or ""."""
     deadline = time.monotonic() + WAIT_S
     while reason := probe():
         assert container.process.poll() is None, container.log()
         assert time.monotonic() < deadline, f"{container.root.name}: {reason}"
-        time.sleep(_PROBE_EVERY_S)
+        time.sleep(every_s)
 
 
 def command_probe(container, command):
@@ -93,7 +92,8 @@ class Compose:
             mounts[path] = self._engine.volume(volume)
         for secret in service.get("secrets", ()):
             mounts[f"/run/secrets/{secret}"] = self._folder / self._file["secrets"][secret]["file"]
-        started = self._engine.start(name, ENTRYPOINT + service["command"], variables, mounts)
+        command = service.get("entrypoint", ENTRYPOINT) + service["command"]
+        started = self._engine.start(name, command, variables, mounts)
         self.containers[name] = started
         self._engine.publish({name: started.host.address})
 
@@ -159,7 +159,7 @@ class Kubernetes:
                 if name not in wanted:
                     self.pods.pop(name).stop()
             for name in [name for name in wanted if name not in self.pods]:
-                self._start_node(name, 0.0)
+                self._engine.publish(self._start_node(name))
             for name in wanted:
                 self._wait_for(name, "startupProbe")
         for key, spec in self._objects.items():
@@ -179,12 +179,17 @@ class Kubernetes:
         for name in [f"raftnet-{number}" for number in reversed(range(nodes["replicas"]))]:
             if self._specs[name] != nodes["template"]["spec"]:
                 self.pods.pop(name).stop()
-                self._start_node(name, self.stale_s)
+                record = self._start_node(name)
+                self._wait_for(name, "startupProbe")
+                if self.stale_s:
+                    assert self._probe(name, "readinessProbe"), f"{name} is ready too early"
+                self._engine.publish(record, self.stale_s)
             self.wait_ready(name)
             assert self.pods[name].host.address in self._engine.names.values(), (
                 f"{name} is ready while DNS still has its old address")
 
-    def _start_node(self, name, stale_s):
+    def _start_node(self, name):
+        """Start a pod of the StatefulSet, and return its record for DNS."""
         nodes = self._objects["statefulset/raftnet"]
         pod = self._start(name, nodes["template"]["spec"], [
             {"name": (claim := each["metadata"]["name"]),
@@ -192,7 +197,7 @@ class Kubernetes:
             for each in nodes["volumeClaimTemplates"]])
         service = nodes["serviceName"]
         assert self._objects[f"service/{service}"]["publishNotReadyAddresses"]
-        self._engine.publish({f"{name}.{service}.{NAMESPACE}.svc": pod.host.address}, stale_s)
+        return {f"{name}.{service}.{NAMESPACE}.svc": pod.host.address}
 
     def _start(self, name, spec, claims=()):
         self._specs[name], (container,) = copy.deepcopy(spec), spec["containers"]
@@ -233,18 +238,22 @@ class Kubernetes:
             self._wait_for(name, kind)
 
     def _wait_for(self, name, kind):
+        wait_for_probe(self.pods[name], lambda: self._probe(name, kind),
+                       _PROBE_EVERY_S if kind == "readinessProbe" else 0.1)
+
+    def _probe(self, name, kind):
+        """Run a probe once, and return why it fails, or ""."""
         pod = self.pods[name]
         match self._specs[name]["containers"][0].get(kind):
             case {"exec": {"command": command}}:
-                wait_for_probe(pod, lambda: command_probe(pod, command))
+                return command_probe(pod, command)
             case {"tcpSocket": {"port": port}}:
-                wait_until(lambda: pod.process.poll() is not None or pod.listens(port), WAIT_S,
-                           f"{name} listens")
-                assert pod.process.poll() is None, pod.log()
+                return "" if pod.listens(port) else "it does not listen"
             case {"httpGet": {"scheme": "HTTPS", "port": port, "path": path}}:
-                wait_for_probe(pod, lambda: _https_probe(pod, port, path))
+                return _https_probe(pod, port, path)
             case other:
                 assert other is None, other
+                return ""
 
 
 def _https_probe(pod, port, path):

@@ -65,6 +65,7 @@ services:
   worker:
     <<: *common
     # This example prints each message. Use your own image, function and queue.
+    entrypoint: [raftnet]
     command: [work, "builtins:print", --queue, example, --processes, "2", --grace, 1m]
     environment:
       RAFTNET_URL: ${WORKER_URL:-}

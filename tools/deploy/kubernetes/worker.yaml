@@ -24,6 +24,7 @@ spec:
         - name: worker
           # This example prints each message. Use your own image, function and queue.
           image: raftnet
+          command: [raftnet]
           args: [work, "builtins:print", --queue, example, --processes, "2", --grace, 1m]
           env:
             - name: RAFTNET_URL
