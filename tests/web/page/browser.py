@@ -200,9 +200,12 @@ class Page:
         """The first true value of an expression."""
         deadline = time.monotonic() + wait_s
         while True:
-            found = self.run(script)
-            if found:
-                return found
+            try:
+                if found := self.run(script):
+                    return found
+            except AssertionError as error:
+                if "Inspected target navigated" not in str(error):      # the next page is loading
+                    raise
             if time.monotonic() > deadline:
                 raise AssertionError(f"not within {wait_s:g} s: {script}\nerrors: {self.errors}\n"
                                      f"the page shows:\n{self.text}")
