@@ -1,5 +1,6 @@
 """`Queue`, one queue of a cluster as a blocking client uses it; the rules are client.py's."""
 
+import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import tzinfo
 from types import EllipsisType
@@ -38,7 +39,7 @@ class Queue:
     to look             peek, size, describe, leases, waiters, inspect
     single messages     cancel, promote
     as a whole          configure, pause, unpause, purge, redrive, delete
-    topics, schedules   subscribe, unsubscribe; schedule, unschedule
+    topics, schedules   subscribe, unsubscribe; schedule, unschedule, run_schedule
 
     Client.queue gives one. It exists while it holds messages or settings. With `local`, the address
     of a node, a look shows what that node alone has, however old that is.
@@ -389,3 +390,8 @@ class Queue:
     def unschedule(self, name: str) -> bool:
         """Remove a schedule."""
         return self._perform(schedules.unschedule(self._name, name))
+
+    def run_schedule(self, name: str) -> int | None:
+        """Enqueue a schedule's message now, with the current time as "{tick}". Its last and next
+        tick do not change. Returns the message's id, or None if there is no such schedule."""
+        return self._perform(schedules.run(self._name, name, int(time.time())))

@@ -248,6 +248,7 @@ class Operation(IntEnum):
     RECEIVE = Row(59, 5, "lease", Cost(Per.RECEIVED, 400, 400), Memory.TAKES, _NAMED,
                   waits=True, takes=True, leases=True, may_miss=True)
     SETTLE = Row(60, 5, "settle", Cost(Per.RECEIPT, 500), Memory.RESUMES, _NAMED)
+    SCHEDULE_GET = Row(61, 5, "schedule get", Cost(Per.COMMAND), Memory.READS, _NAMED, reads=True)
 
 
 ROWS = tuple(operation.row for operation in Operation)

@@ -6,6 +6,7 @@ Decoders raise MalformedError. Rule and zone are texts that only clients and the
     SCHEDULE   name queue, name, text rule, text zone, text group, u8 priority, u64 ttl_ms,
                u32 length, the message
     SCHEDULES  text prefix, a cursor (pages.py), u32 limit
+    SCHEDULE_GET   name queue, name
     TICK       name queue, name, u64 version, u64 next, u64 following, i32 offset of following
 """
 
@@ -13,6 +14,7 @@ import struct
 from typing import NamedTuple
 
 from raftnet.wire import fields, pages
+from raftnet.wire.jobs import Send
 from raftnet.wire.operations import Operation
 from raftnet.wire.pages import START, Cursor
 
@@ -32,7 +34,7 @@ class Schedule(NamedTuple):
     group: bytes = b""
     priority: int = 0
     ttl_ms: int = 0
-    message: bytes = b""    # always empty in a listing
+    message: bytes = b""    # always empty in the result of SCHEDULES
     version: int = 0        # the index of the entry that set its rule and zone
     last_s: int = 0         # Unix time of the last tick; 0: none yet
     next_s: int = 0         # Unix time of the next tick; 0: not planned yet
@@ -48,6 +50,12 @@ class Tick(NamedTuple):
     next_s: int             # as the leader found it; 0 only plans
     following_s: int
     offset_s: int           # the zone's UTC offset at `following_s`
+
+
+def send_of(schedule: Schedule, tick_s: int) -> Send:
+    """Return the enqueue of a tick at that Unix time."""
+    return Send(schedule.queue, [schedule.message.replace(TICK_PLACEHOLDER, b"%d" % tick_s)],
+                schedule.priority, ttl_ms=schedule.ttl_ms, group=schedule.group)
 
 
 def _encode_definition(schedule: Schedule) -> bytes:
@@ -92,6 +100,20 @@ def decode_schedules(command: bytes) -> tuple[bytes, Cursor, int]:
     prefix, offset = fields.take_text(command, 1)
     after, offset = pages.take_pair(command, offset)
     return prefix, after, fields.take_rest(_U32, command, offset)[0]
+
+
+def encode_schedule_get(queue: bytes, name: bytes) -> bytes:
+    """Return a SCHEDULE_GET. Its result is a page with that schedule and its message, or none."""
+    return fields.encode_command(Operation.SCHEDULE_GET, fields.encode_name(queue),
+                                 fields.encode_name(name))
+
+
+def decode_schedule_get(command: bytes) -> Cursor:
+    """Return the arguments of `encode_schedule_get`."""
+    queue, offset = fields.take_name(command)
+    name, offset = fields.take_name(command, offset)
+    fields.check_end(command, offset)
+    return queue, name
 
 
 def encode_row(schedule: Schedule) -> bytes:

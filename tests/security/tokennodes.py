@@ -58,7 +58,7 @@ def samples(name, receipt, second=None):
         jobs.encode_ack_with(receipt, b"result"),
         topics.encode_subscribe(name, second or name, False), topics.encode_subscriptions(name),
         schedules.encode_schedule(schedules.Schedule(name, b"daily", b"0 0 * * *", b"UTC")),
-        schedules.encode_schedules(name),
+        schedules.encode_schedules(name), schedules.encode_schedule_get(name, b"daily"),
         schedules.encode_tick(schedules.Tick(name, b"daily", 0, 0, 1, 0)),
         messagecommands.encode_cancel_messages(name, [receipt[0] + 1]),
         messagecommands.encode_promote(name, [receipt[0] + 1]),

@@ -42,6 +42,8 @@ JOB_LAYOUTS = {
         ("length",), length=2, message=b"mm"),
     ("SCHEDULES",): of_command(schedules.decode_schedules, schedules.encode_schedules,
                                "prefix after limit", after=_AFTER),
+    ("SCHEDULE_GET",): of_command(schedules.decode_schedule_get, schedules.encode_schedule_get,
+                                  "queue name"),
     ("SCHEDULES result",): of_tuple(
         schedules.decode_schedules_result,
         lambda more, rows: pages.encode_page(more, list(map(schedules.encode_row, rows))),

@@ -327,6 +327,7 @@ class TablesTest(unittest.TestCase):
             Operation.SUBSCRIPTIONS: topics.encode_subscriptions(),
             Operation.SCHEDULE: schedules.encode_schedule(schedules.Schedule(b"q", b"s")),
             Operation.SCHEDULES: schedules.encode_schedules(),
+            Operation.SCHEDULE_GET: schedules.encode_schedule_get(b"q", b"s"),
             Operation.CANCEL_MESSAGES: messagecommands.encode_cancel_messages(b"q", [1]),
             Operation.PROMOTE: messagecommands.encode_promote(b"q", [1]),
             Operation.LIST_MESSAGES: listings.encode_list_messages(listings.Query(b"q")),

@@ -63,6 +63,7 @@ COMMANDS = [
     (schedules.encode_schedule(SCHEDULE), schedules.decode_schedule, SCHEDULE),
     (schedules.encode_schedules(b"p", (b"q", b"s"), 9), schedules.decode_schedules,
      (b"p", (b"q", b"s"), 9)),
+    (schedules.encode_schedule_get(b"q", LONGEST), schedules.decode_schedule_get, (b"q", LONGEST)),
     (schedules.encode_tick(TICK), schedules.decode_tick, TICK),
     (encode_throttle(ALLOWANCE), decode_throttle, ALLOWANCE),
     (tokens.encode_token_put("shop", 2, LONGEST, U64, 7), tokens.decode_token_put,

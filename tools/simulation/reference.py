@@ -35,7 +35,7 @@ _ABORTS = (Status.STALE, Status.FULL, Status.CONFLICT, Status.IN_USE, Status.WRO
 _READS = (Operation.PEEK, Operation.SIZE, Operation.QUEUES, Operation.DESCRIBE, Operation.LEASES,
           Operation.INSPECT, Operation.INSPECT_WITH, Operation.DESCRIBE_WITH, Operation.KV_GET,
           Operation.KV_LIST, Operation.TOKENS, Operation.SUBSCRIPTIONS, Operation.SCHEDULES,
-          Operation.LIST_MESSAGES, Operation.WAITERS)
+          Operation.LIST_MESSAGES, Operation.WAITERS, Operation.SCHEDULE_GET)
 _WAITING = (Operation.DEQUEUE, Operation.LEASE, Operation.LEASE_WITH, Operation.RECEIVE)
 
 

@@ -3,7 +3,7 @@
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.wire import schedules
 from raftnet.wire.jobs import Send
-from raftnet.wire.pages import Cursor
+from raftnet.wire.pages import START, Cursor
 from raftnet.wire.schedules import Schedule, Tick
 from tools.simulation.referenceenqueues import ReferenceEnqueues
 from tools.simulation.referencerequest import EMPTY, OK, Prepared, Result, over_limit
@@ -54,6 +54,13 @@ class ReferenceSchedules(ReferenceEnqueues):
         return self.page(lambda: {key: schedules.encode_row(schedule._replace(message=b""))
                                   for key, schedule in self.schedules.items()
                                   if schedule.queue.startswith(prefix)}, after, limit)
+
+    def prepare_schedule_get(self, command: bytes) -> Prepared:
+        """Prepare a SCHEDULE_GET."""
+        wanted = schedules.decode_schedule_get(command)
+        return self.page(lambda: {key: schedules.encode_row(schedule)
+                                  for key, schedule in self.schedules.items() if key == wanted},
+                         START, 1)
 
     def tick(self, tick: Tick) -> int:
         """Execute the leader's TICK, and return its status."""

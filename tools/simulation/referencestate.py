@@ -71,6 +71,7 @@ class State(ReferenceSchedules, ReferenceReceives, ReferenceMessages, ReferenceT
             Operation.SUBSCRIPTIONS: self.prepare_subscriptions,
             Operation.SCHEDULE: self.prepare_schedule,
             Operation.SCHEDULES: self.prepare_schedules,
+            Operation.SCHEDULE_GET: self.prepare_schedule_get,
             Operation.KV_GET: self.prepare_get,
             Operation.KV_PUT: self.prepare_put,
             Operation.KV_DELETE: self.prepare_delete,

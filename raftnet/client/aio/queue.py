@@ -35,7 +35,7 @@ class AsyncQueue:
     to look             peek, size, describe, leases, waiters, inspect
     single messages     cancel, promote
     as a whole          configure, pause, unpause, purge, redrive, delete
-    topics, schedules   subscribe, unsubscribe; schedule, unschedule
+    topics, schedules   subscribe, unsubscribe; schedule, unschedule, run_schedule
 
     AsyncClient.queue gives one. What returns an Awaitable is awaited, and what returns an
     AsyncIterator is for `async for`; all else is as with Queue. What is a LeasedMessage there is an
@@ -173,3 +173,4 @@ class AsyncQueue:
     unsubscribe = awaited(Queue.unsubscribe)
     schedule = awaited(Queue.schedule)
     unschedule = awaited(Queue.unschedule)
+    run_schedule = awaited(Queue.run_schedule)

@@ -3,7 +3,7 @@
 from typing import TYPE_CHECKING, NamedTuple
 
 from raftnet.client.calls.queues import read_changed
-from raftnet.client.calls.steps import Command, Steps
+from raftnet.client.calls.steps import Command, Steps, read
 from raftnet.client.calls.topics import as_text, read_pages
 from raftnet.client.calls.transactions import check_priority
 from raftnet.client.values.checks import (
@@ -14,7 +14,7 @@ from raftnet.client.values.checks import (
 )
 from raftnet.client.values.options import Tag
 from raftnet.client.values.times import Time, to_seconds
-from raftnet.wire import schedules
+from raftnet.wire import jobs, queueresults, schedules
 
 if TYPE_CHECKING:
     from raftnet.input.timetable import Zone
@@ -56,6 +56,19 @@ def unschedule(queue: bytes, name: str) -> Command[bool]:
     """Remove a schedule, and return whether it existed."""
     removed = schedules.Schedule(queue, short_name(name, "a schedule's name"))
     return Command(schedules.encode_schedule(removed), read_changed)
+
+
+def run(queue: bytes, name: str, now_s: int) -> Steps[int | None]:
+    """Enqueue a schedule's message as a tick at `now_s` would. Returns its id, or None if there
+    is no such schedule."""
+    _, found = yield read(
+        schedules.encode_schedule_get(queue, short_name(name, "a schedule's name")),
+        lambda _, payload: schedules.decode_schedules_result(payload))
+    if not found:
+        return None
+    return (yield Command(jobs.encode_send(schedules.send_of(found[0], now_s)),
+                          lambda _, payload: queueresults.decode_enqueue_with_result(payload)[0][0],
+                          marked=jobs.encode_send(schedules.send_of(found[0], 0))))
 
 
 def listing(queue: str | None, local: str | None) -> Steps[list[Schedule]]:

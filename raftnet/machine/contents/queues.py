@@ -22,7 +22,8 @@ _BEGUN_AT_ONCE = 1_000
 class Queues:
     """All queues by name."""
 
-    __slots__ = ("by_name", "due", "gone", "forgotten", "is_counting", "_names", "_changed")
+    __slots__ = ("by_name", "due", "gone", "forgotten", "is_counting", "_names", "_changed",
+                 "deleted")
 
     def __init__(self):
         self.by_name: dict[bytes, Queue] = {}
@@ -31,6 +32,7 @@ class Queues:
         # good as new. Where consumers keep up, a queue comes and goes with every message, and
         # making it costs more than the rest of an enqueue. Invariant: at most twice GONE_MAX.
         self.gone: dict[bytes, Queue] = {}
+        self.deleted: set[bytes] = set()        # those of them that the dashboard does not show
         self.forgotten = Queue()        # always empty: it has the counts of those before these
         self.is_counting = True         # events; else these counts mean nothing yet
         self._names = SortedSet()
@@ -42,6 +44,8 @@ class Queues:
         if queue is None:
             queue = self.gone.pop(name, None) or Queue()
             self.by_name[name] = queue
+            if self.deleted:
+                self.deleted.discard(name)
             self._changed.add(name)
             if len(self._changed) > _CHANGED_MAX:
                 self._put_in_order()
@@ -66,6 +70,12 @@ class Queues:
         elif not queue.plain():     # a plain one was updated when it became plain
             self._update_due(name)
             queue.tidy()
+
+    def note_deleted(self, name: bytes) -> None:
+        """Mark a queue that has vanished or is about to. No part of the replicated state."""
+        queue = self.by_name.get(name) or self.gone.get(name)
+        if queue is not None and (queue.done or queue.events) and not queue.subscribers:
+            self.deleted.add(name)
 
     def adopt(self, name: bytes, queue: Queue) -> None:
         """Add a queue of another machine, under a name that is free."""
@@ -100,6 +110,7 @@ class Queues:
         """Count events from now on. That takes a step for each thousand queues, and nothing may
         change between them."""
         self.gone.clear()
+        self.deleted.clear()
         eventcounts.begin(self.forgotten)
         for number, queue in enumerate(self.by_name.values(), 1):
             eventcounts.begin(queue)
@@ -148,3 +159,4 @@ class Queues:
         if len(self.gone) > GONE_MAX:
             for name in list(islice(self.gone, len(self.gone) - GONE_MAX)):
                 eventcounts.hand_over(self.gone.pop(name), self.forgotten)
+                self.deleted.discard(name)

@@ -298,12 +298,14 @@ class QueueOperations:
         executor = self._executor
         queue = executor.queues.by_name.get(name)
         if queue is None or queue.vacant():
+            executor.queues.note_deleted(name)
             return EMPTY, b""
         if queue.waiters:
             return executor.text(IN_USE, b"somebody waits at the queue")
         if queue.held():
             return executor.text(IN_USE, b"messages are ready, delayed or leased")
         executor.touched(name)
+        executor.queues.note_deleted(name)
         if queue.settings is not None:
             self._set(queue, None)
         if queue.dedup:

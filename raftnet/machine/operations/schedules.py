@@ -20,8 +20,8 @@ from raftnet.machine.operations.handlers import (
 from raftnet.machine.operations.pairlisting import prepare_page
 from raftnet.wire import jobs, schedules
 from raftnet.wire.operations import STEADY_SINCE, Operation
-from raftnet.wire.pages import Cursor
-from raftnet.wire.schedules import TICK_PLACEHOLDER, Schedule, Tick
+from raftnet.wire.pages import START, Cursor
+from raftnet.wire.schedules import Schedule, Tick
 
 if TYPE_CHECKING:
     from raftnet.machine.executor import Executor
@@ -95,6 +95,14 @@ class Schedules:
             self._executor, self.keys, *schedules.decode_schedules(command),
             lambda key: schedules.encode_row(self.by_key[key]._replace(message=b"")))
 
+    @handles(Operation.SCHEDULE_GET)
+    def _prepare_get(self, command: bytes) -> Prepared:
+        key, only = schedules.decode_schedule_get(command), SortedSet()
+        only.add(key)
+        return prepare_page(
+            self._executor, only, b"", START, 1,
+            lambda key: schedules.encode_row(self.by_key[key]) if key in self.by_key else b"")
+
     def tick(self, tick: Tick) -> int:
         """Execute the leader's TICK, and return its status. If the enqueue is refused, the tick
         stays due and the status is that of the enqueue."""
@@ -104,9 +112,7 @@ class Schedules:
                 or tick.following_s <= max(schedule.next_s, schedule.last_s)):
             return EMPTY
         if tick.next_s:
-            message = schedule.message.replace(TICK_PLACEHOLDER, b"%d" % tick.next_s)
-            command = jobs.encode_send(jobs.Send(schedule.queue, [message], schedule.priority,
-                                                 ttl_ms=schedule.ttl_ms, group=schedule.group))
+            command = jobs.encode_send(schedules.send_of(schedule, tick.next_s))
             self._executor.begin_request()
             status, _ = self._executor.perform(command[_LENGTH_BYTES:])
             if status != OK:

@@ -6,6 +6,7 @@ waits for the machine. Queues may come and go meanwhile. In the end the chosen o
 anew: what is told of them is of one moment. Queues that vanished lately are told too: one that is
 emptied again and again would seldom be seen else, and its events never. So are queues that
 have only a schedule or a subscription, although the machine stores no Queue for them.
+The dashboard's pages (`fold_dead`) omit deleted queues, and break ties of `ready` by `_dullness`.
 The first page of an unfiltered scan also has the results of queuenotes.py and largestqueues.py.
 """
 
@@ -38,6 +39,8 @@ QUEUES_A_STEP = 250         # some 0.4 ms
 _COUNTED = 6                # of QUEUE_COLUMNS the first: those that make sense as sums
 _ALL_COLUMNS = ("queues", *QUEUE_COLUMNS[:_COUNTED], *EVENT_COLUMNS, BEHIND, DEAD_READY, PAUSED)
 _EMPTY = Queue()            # never changed
+RECENT_MS = 15 * 60_000     # long, so that a queue keeps its row between bursts
+_Key = tuple[int, int, bytes]       # minus the number in the order's column, dullness, name
 
 
 def counts_of(queue: Queue) -> tuple[int, ...]:
@@ -69,11 +72,24 @@ def _owner(name: bytes, machine: Machine) -> bytes:
     return owner if executor.deliveries.dead_letters_of(owner, queue) == name else name
 
 
-def _vacant(name: bytes, machine: Machine) -> Queue | None:
+def _is_active(queue: Queue, now_ms: int) -> bool:
+    """Return whether a queue has leases, or was recently filled or consumed. Consumers that never
+    got a message do not count."""
+    if queue.leased:
+        return True
+    last_ms = max(queue.sent[-1], queue.used_ms if queue.done or queue.events else 0)
+    if last_ms > 0 and now_ms - last_ms <= RECENT_MS:
+        return True
+    # `sent` has only plain messages of priority 0.
+    return not queue.ordinary and queue.ready() > 0 and oldest_ready_ms(queue, now_ms) <= RECENT_MS
+
+
+def _vacant(name: bytes, machine: Machine, hides_deleted: bool) -> Queue | None:
     """Return an empty queue for a name that has event counts, a subscription or a schedule."""
     executor = machine.executor
-    if name in executor.queues.gone:
-        return executor.queues.gone[name]
+    gone = executor.queues.gone.get(name)
+    if gone is not None and not (hides_deleted and name in executor.queues.deleted):
+        return gone
     for pairs in (executor.topics.by_queue, executor.schedules.keys):
         first = pairs.first_after((name,))
         if first is not None and first[0] == name:
@@ -96,11 +112,12 @@ class QueuePage:
         self._column = QUEUE_COLUMNS.index(page.order) if page.order else None
         self._names: list[bytes] | None = None      # of all queues, when this began
         self._place = 0                             # of the next one to be looked at
-        # (minus its number in that column, name): the best so far, and some more that came since
-        # they were put in order. Those behind `_worst` are not wanted.
-        self._best: list[tuple[int, bytes]] = []
-        self._worst: tuple[int, bytes] | None = None
-        self._after: tuple[int, bytes] | None = None
+        self._breaks_ties = page.fold_dead and page.order == "ready"
+        # The best so far, and some more that came since they were put in order. Those behind
+        # `_worst` are not wanted.
+        self._best: list[_Key] = []
+        self._worst: _Key | None = None
+        self._after: _Key | None = None
         self._count = 0                             # of those that were asked for
         self._sums: Sequence[int] = counts_of(_EMPTY)
         self._events: Sequence[int] = NO_EVENTS     # sums as well
@@ -142,7 +159,8 @@ class QueuePage:
             if page.order == OLDEST_READY_MS and last is not None:
                 # All have become older since.
                 number = max(number, _rank(oldest_ready_ms(last, self._now_ms)))
-            self._after = -number, page.after
+            last = last or self._absent(page.after, machine) or _EMPTY
+            self._after = -number, self._dullness(page.after, last, machine), page.after
         if page.has_ready:
             return list(queues.by_name)
         if not (page.prefix or page.part):
@@ -152,15 +170,22 @@ class QueuePage:
 
     def _absent(self, name: bytes, machine: Machine) -> Queue | None:
         """Return an empty queue for a name that is listed although it does not exist."""
-        queue = _vacant(name, machine)
+        queue = _vacant(name, machine, self._page.fold_dead)
         if (queue is None and self._page.fold_dead
                 and name + DEAD_LETTER_ENDING in machine.executor.queues.by_name):
             return _EMPTY
         return queue
 
+    def _dullness(self, name: bytes, queue: Queue, machine: Machine) -> int:
+        """Return a queue's rank among equal ones: dead letters come first, and then activity."""
+        if not self._breaks_ties:
+            return 0
+        return 2 * (not dead_letters_of(name, queue, machine)) + (
+            not _is_active(queue, self._now_ms))
+
     def _look_at(self, names: list[bytes], machine: Machine) -> None:
         queues, column, has_ready = machine.executor.queues, self._column, self._page.has_ready
-        counted, events, checked = [], [], []
+        counted, events, checked, breaks_ties = [], [], [], self._breaks_ties
         for name in names:
             queue = queues.by_name.get(name) or self._absent(name, machine)
             if queue is None:
@@ -179,7 +204,9 @@ class QueuePage:
             events.append(queue.events)
             number = 0 if column is None else counts[column] if column < _COUNTED else (
                 _rank(self._row(name, queue, machine)[column]))
-            key = -number, name
+            key = -number, 0, name
+            if breaks_ties and (self._worst is None or key < self._worst):
+                key = -number, self._dullness(name, queue, machine), name
             if (self._worst is None or key < self._worst) and (
                     self._after is None or key > self._after):
                 self._best.append(key)
@@ -215,13 +242,14 @@ class QueuePage:
         self._choose()
         queues = machine.executor.queues
         rows = []
-        for _, name in self._best:
+        for _, _, name in self._best:
             queue = queues.by_name.get(name) or self._absent(name, machine)
             if queue is not None:
                 rows.append((name, self._row(name, queue, machine)))
         column = self._column
         if column is not None:
-            rows.sort(key=lambda row: (-_rank(row[1][column]), row[0]))
+            dullness = {name: each for _, each, name in self._best}
+            rows.sort(key=lambda row: (-_rank(row[1][column]), dullness[row[0]], row[0]))
         return [Table(QUEUES, QUEUE_COLUMNS, rows),
                 Table(ALL_QUEUES, _ALL_COLUMNS, [(b"", (
                     self._count, *self._sums[:_COUNTED],

@@ -1,15 +1,15 @@
-"""Routes that set, remove and list schedules."""
+"""Routes that set, remove, run and list schedules."""
 
 from raftnet.client.calls.schedules import Schedule
 from raftnet.client.values.checks import to_bytes
 from raftnet.config import MachineConfig
 from raftnet.input.quantities import read_time
-from raftnet.report.jsonforms import schedule_object
+from raftnet.report.jsonforms import enqueued_object, schedule_object
 from raftnet.web.api import answers
 from raftnet.web.api.call import Call
 from raftnet.web.api.parameters import GROUP, PRIORITY, QUEUE, TTL
 from raftnet.web.api.routes import IDEMPOTENCY_KEY, Answer, Parameter, Route
-from raftnet.web.api.schemas import LINES, as_json, listed
+from raftnet.web.api.schemas import LINES, as_json, listed, ref
 from raftnet.web.http.messages import Problem, Response
 
 
@@ -30,8 +30,22 @@ async def unschedule(call: Call) -> Response:
     """Remove a schedule."""
     if await call.queue.unschedule(call.name("name")):
         return Response(204)
-    raise Problem(404, f"this queue has no schedule {answers.name_text(call.names['name'])}: see "
-                  "GET /schedules")
+    raise _unknown(call)
+
+
+async def run_schedule(call: Call) -> Response:
+    """Enqueue a schedule's message now."""
+    message_id = await call.queue.run_schedule(call.name("name"))
+    if message_id is None:
+        raise _unknown(call)
+    if call.wants_json:
+        return answers.document(enqueued_object([message_id], []), 201)
+    return answers.line(str(message_id), 201)
+
+
+def _unknown(call: Call) -> Problem:
+    return Problem(404, f"this queue has no schedule {answers.name_text(call.names['name'])}: see "
+                   "GET /schedules")
 
 
 async def list_schedules(call: Call) -> Response:
@@ -63,6 +77,10 @@ ROUTES = (
           MachineConfig().schedule_message_bytes_max),
     Route("DELETE", "/queues/{queue}/schedules/{name}", unschedule, "remove a schedule",
           {204: "success", 404: "there is no such schedule"}, headers=(IDEMPOTENCY_KEY,)),
+    Route("POST", "/queues/{queue}/schedules/{name}/run", run_schedule,
+          "enqueue a schedule's message now, without changing its ticks",
+          {201: Answer("the id of the new message", LINES | as_json(ref("Enqueued"))),
+           404: "there is no such schedule"}, headers=(IDEMPOTENCY_KEY,)),
     Route("GET", "/schedules", list_schedules, "list schedules, sorted by queue and name",
           {200: Answer("one line per schedule: queue, name, rule, zone, next tick and last tick",
                        LINES | as_json(listed("Schedule")))}, (QUEUE,)),

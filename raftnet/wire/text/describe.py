@@ -385,6 +385,8 @@ _TEXTS = {
        if operation.name == "RECEIVE"},
     **{operation: _Texts(_settle, results.outcomes, {Status.STALE: results.outcomes})
        for operation in Operation if operation.name == "SETTLE"},
+    **{operation: _Texts(job_texts.get_schedule, job_texts.schedule_page)
+       for operation in Operation if operation.name == "SCHEDULE_GET"},
 }
 # The functions above that have a readable form.
 _READABLE = {reader: partial(reader, readable=True) for reader in (

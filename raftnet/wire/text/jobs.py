@@ -49,8 +49,13 @@ def list_schedules(command: bytes) -> str:
     return _page_request(*schedules.decode_schedules(command))
 
 
+def get_schedule(command: bytes) -> str:
+    """Return the arguments of a SCHEDULE_GET."""
+    return _pair(schedules.decode_schedule_get(command))
+
+
 def schedule_page(payload: bytes) -> str:
-    """Return the result of a SCHEDULES."""
+    """Return the result of a SCHEDULES or SCHEDULE_GET, without messages."""
     more, rows = schedules.decode_schedules_result(payload)
     return describe_list((f"({describe_schedule(row)})" for row in rows), len(rows)) + _more(more)
 

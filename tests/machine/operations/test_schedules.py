@@ -30,6 +30,17 @@ class SchedulesTest(JobCase):
         self.assertEqual(self.listed(), (False, [REPORT._replace(
             message=b"", version=1, last_s=120, next_s=180, offset_s=-3_600)]))
 
+    def test_one_schedule_is_read_with_its_message(self):
+        self.fine(encode_schedule(REPORT._replace(name=b"second")))
+        self.tick(0, 60)
+        for name, rows in ((b"report", [REPORT._replace(version=1, next_s=60, offset_s=-3_600)]),
+                           (b"rep", [])):
+            found = self.fine(schedules.encode_schedule_get(b"q", name))
+            self.assertEqual(schedules.decode_schedules_result(found), (False, rows))
+        self.machine.state_version = 4
+        self.assertEqual(self.machine.read(schedules.encode_schedule_get(b"q", b"report"))[0],
+                         Status.UNKNOWN)
+
     def test_only_a_different_schedule_replaces_it_and_keeps_its_last_tick(self):
         self.tick(0, 60)
         self.assertEqual(self.one(encode_schedule(REPORT))[0], Status.EMPTY)

@@ -3,6 +3,7 @@
 import asyncio
 import itertools
 import json
+import time
 import unittest
 from unittest import mock
 from urllib.parse import quote_from_bytes, unquote_to_bytes
@@ -290,6 +291,27 @@ class Schedules(QueueCase):
         self.assertEqual(answer.headers["Group"], "g")
         await self.ask("DELETE", f"{self.path}/schedules/s")
 
+    async def test_run_enqueues_what_a_tick_would_and_keeps_the_ticks(self):
+        other = self.client.queue(f"{self.name}/copy")
+        await other.subscribe(self.name)
+        target = f"{self.path}/schedules/{QUOTED}"
+        await self.put(f"{target}?cron=0+0+29+2+*&group=g&priority=3&ttl=1h", b"\xff{tick} {tick}")
+        async with asyncio.timeout(LIMIT_S):
+            while not (before := await self.client.schedules(self.name))[0].next:
+                await asyncio.sleep(0.01)
+        began = int(time.time())
+        first, again = [await self.post(f"{target}/run", idempotency_key="k") for _ in "12"]
+        self.assertEqual((first.status, first.body), (201, again.body))
+        now_ms, (found,) = await other.inspect()
+        self.assertIn(found.message, [b"\xff%d %d" % (now, now)
+                                      for now in range(began, int(time.time()) + 1)])
+        self.assertEqual((found.priority, found.group), (3, b"g"))
+        self.assertAlmostEqual(found.expires_ms - now_ms, 3_600_000, delta=600_000)
+        self.assertEqual(await self.client.schedules(self.name), before)
+        await other.configure(max_messages=1)
+        self.assertIn("is full", (await self.post(f"{target}/run")).detail)
+        await self.assert_refused("POST", f"{self.path}/schedules/s/run", None, "no schedule", 404)
+
     async def test_bad_schedules_store_nothing(self):
         target = f"{self.path}/schedules/s"
         for query, text in (
@@ -316,6 +338,7 @@ class OldCluster(ApiCase):
                 ("POST", "/queues/q?group=g", "x"), ("POST", "/queues/q?keep=1&lines", "x\n"),
                 ("POST", f"/ack/{receipt}", "result"), ("PUT", "/queues/q", '{"rate": 1}'),
                 ("PUT", "/queues/q/topics/t", None), ("GET", "/subscriptions", None),
+                ("POST", "/queues/q/schedules/s/run", None),
                 ("PUT", "/queues/q/schedules/s?every=1", "x"), ("GET", "/schedules", None)):
             with self.subTest(target):
                 answer = await self.ask(method, target, body)

@@ -138,6 +138,7 @@ class Routes(unittest.TestCase):
                 ("PUT", "/queues/in.q/topics/out.t", None),
                 ("PUT", "/queues/out.q/topics/in.t", None),
                 ("PUT", "/queues/out.q/schedules/s?every=1", "x"),
+                ("POST", "/queues/out.q/schedules/s/run", None),
                 ("POST", "/execute", '[{"delete": "out.k"}]')):
             self.assertEqual(WEB.ask(token, method, path, body).status, 403, path)
         WEB.root.queue("out.q").subscribe("out.t")
@@ -158,6 +159,7 @@ class Routes(unittest.TestCase):
             for query in ("", "?queue=mine.q"):
                 answer = WEB.ask(token, "GET", listing + query, accept="application/json")
                 self.assertEqual([row["queue"] for row in answer.json], ["mine.q"])
+        self.assertEqual(WEB.ask(token, "POST", "/queues/mine.q/schedules/s/run").status, 201)
 
     def test_the_prefix_applies_to_reject(self):
         token = WEB.token("rejecting", "write", "own.")

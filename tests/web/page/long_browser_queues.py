@@ -1,4 +1,4 @@
-"""The table of queues, a queue's figures and the plots, in a real browser.
+"""The table of queues, a queue's figures, the plots and the schedules, in a real browser.
 
 `python3 -m unittest tests.web.page.long_browser_queues`
 """
@@ -11,10 +11,12 @@ import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
+from raftnet.localcluster.processes import wait_until
 from raftnet.web.page.rings import ALL, POINTS, STEPS, Point, Rings
 from tests.web.page.browser import MISSING, PROGRAM, Browser
 from tests.web.page.whole import Whole
 
+MARKUP = "<img src=x onerror=alert(1)>/%"
 READOUT = "document.querySelector('.readout')"
 
 
@@ -101,6 +103,66 @@ class QueuesTest(unittest.TestCase):
         page.click(".queues .leased a[href='#/queues/mail/running']")
         self.shows("document.querySelector('.figures')", r"^ready\n4\noldest ready\n\d+ s\n"
                    r"consumers\nbusy\n[^]*done, .*\n3\nfailed, .*\n1$")
+
+    def test_a_pause_survives_the_settings_form(self):
+        queue, page = self.client.queue("held"), self.page
+        queue.enqueue("x")
+        page.click("a[href='#/queues/held']")
+        page.click("text=Settings")
+        page.type("#setting-delivery-limit", "7")
+        page.click("text=Pause")
+        page.sees("This queue is paused")
+        self.assertNotIn("limit is holding back", page.text)
+        page.run("document.querySelector('.pause').dispatchEvent("
+                 "new MouseEvent('click', {detail: 2}))")
+        page.click("text=Save settings")
+        page.sees("The settings were saved.")
+        settings = queue.describe().settings
+        self.assertEqual((settings["paused"], settings["delivery_limit"]), (True, 7))
+        page.click("text=Overview")
+        self.shows(self.cell("held", ".paused"), "^paused$")
+        page.click(".queues a[href='#/queues/held']")
+        page.click("text=Unpause")
+        page.sees("The queue was unpaused.")
+        self.assertEqual(queue.dequeue().text, "x")
+
+    def test_a_deleted_queue_leaves_the_table(self):
+        queue, page = self.client.queue("emptied"), self.page
+        queue.enqueue("x")
+        queue.dequeue()
+        page.click("a[href='#/queues/emptied']")
+        page.click("text=Delete queue")
+        page.type("dialog input", "emptied")
+        page.click("text=Delete")
+        page.sees("The queue was deleted.")
+        page.wait(f"document.querySelector('.total') && !{self.cell('emptied', 'th')}")
+        self.assertRegex(page.errors.pop(), "404.*/queues/emptied$")
+
+    def test_a_schedule_is_found_and_its_message_enqueued(self):
+        queue, page = self.client.queue(f"to {MARKUP}"), self.page
+        for number in range(100):
+            self.client.queue("many").schedule(f"{number:03}", "x", cron="0 0 29 2 *")
+        queue.schedule(MARKUP, b"\xff {tick}", cron="0 0 29 2 *")
+        planned = wait_until(lambda: self.client.schedules(queue.name)[0].next, 30, "a plan")
+        page.resize(390, 800)
+        page.click("text=Schedules")
+        page.sees("101 schedules")
+        page.click("text=Next")
+        page.sees("101 to 101")
+        self.shows("document.querySelector('.schedules tbody')",
+                   r"^<img[^]*to <img[^]*0 0 29 2 \* UTC\s+29 Feb[^]*none yet")
+        self.assertEqual(page.run("[document.documentElement, document.querySelector('#bar nav')]"
+                                  ".map(each => each.scrollWidth - each.clientWidth)"), [0, 0])
+        page.type("#search", "TO <")
+        page.sees("1 schedule\n")
+        for answer in ("Cancel", "Enqueue"):
+            page.click("text=Enqueue now")
+            page.sees(f"The message of {MARKUP} goes to to {MARKUP}.")
+            page.click(f"text={answer}")
+        page.sees("Enqueued message")
+        (message,) = queue.dequeue_many(9)
+        self.assertRegex(message.data, rb"\A\xff \d{10}\Z")
+        self.assertEqual(self.client.schedules(queue.name)[0][-2:], (planned, None))
 
     def test_the_mouse_and_the_keyboard_move_the_marker(self):
         page, area = self.page, "document.querySelector('.area')"

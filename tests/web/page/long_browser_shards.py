@@ -25,6 +25,7 @@ class ShardsTest(unittest.TestCase):
         for number, name in ((1, "on the first"), (2, "on the second")):
             shards.move(whole.client, [name.encode()], number)
             whole.client.queue(name).enqueue("job")
+            whole.client.queue(name).schedule(f"leap {number}", "timed", cron="0 0 29 2 *")
         page.wait(f"{ROWS}.length === 2")
         for number, shown, hidden in ((2, "second", "first"), (1, "first", "second")):
             page.click(f'.shards a[href^="?shard={number}"]')
@@ -32,6 +33,20 @@ class ShardsTest(unittest.TestCase):
             page.sees(f"on the {shown}")
             self.assertNotIn(f"on the {hidden}", page.run("document.body.innerText"))
         self.assertEqual(page.errors, [])
+        page.click("text=Schedules")
+        page.sees("2 schedules")
+        page.click('.schedules a[href^="?shard=2#"]')
+        page.sees("raftnet shard 2")
+        page.click("text=Schedules")
+        page.sees("2 schedules")
+        other.nodes[0].kill()
+        page.sees("Shard 2 is unavailable")
+        self.assertNotIn("leap 2", page.text)
+        page.click("text=Enqueue now")
+        page.click("text=Enqueue")
+        page.sees("Enqueued message")
+        self.assertEqual([each.text for each in whole.client.queue("on the first").peek(9)],
+                         ["job", "timed"])
 
 
 if __name__ == "__main__":

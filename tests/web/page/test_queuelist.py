@@ -6,13 +6,13 @@ from types import SimpleNamespace
 from unittest import mock
 
 from raftnet.client.values.statistics import encode_question
-from raftnet.node.serving.queuepages import QUEUES_A_STEP, QueuePage
+from raftnet.node.serving.queuepages import QUEUES_A_STEP, RECENT_MS, QueuePage
 from raftnet.web.observer import observer
 from raftnet.web.observer.past import Counted
 from raftnet.web.page import queues
 from raftnet.web.page.rings import ALL, STEPS, Point, Rings
 from raftnet.web.page.stream import Stream
-from raftnet.wire import commands, queuecommands
+from raftnet.wire import commands, queuecommands, schedules
 from raftnet.wire.statistics import Page, Statistics, decode_statistics
 from tests.machine.contents.test_eventcounts import told
 from tests.machine.driver import A
@@ -116,6 +116,58 @@ class PoolTest(ListCase):
             self.stream.rings.add([(ALL, point), (b"q", point)], time.time() - ago_s)
             self.assertEqual(self.column("pool"), {"q": pool})
 
+    def test_the_consumers_of_a_paused_queue_are_not_blamed(self):
+        self.put(b"x")
+        self.page()
+        for paused, pool in ((1, None), (0, "none")):
+            self.configure(paused=paused)
+            self.assertEqual((self.column("paused"), self.column("pool"), self.figures()["pool"]),
+                             ({"q": bool(paused)}, {"q": pool}, pool))
+
+
+class RowsTest(ListCase):
+    """Which queues have a row, and in which order."""
+
+    def use(self, name):
+        self.put(b"x", queue=name)
+        self.fine(commands.encode_dequeue(name))
+
+    def test_a_deleted_queue_has_no_row_until_it_is_used_again(self):
+        self.configure(b"configured", delivery_limit=1)
+        self.fine(schedules.encode_schedule(schedules.Schedule(b"timed", b"s", b"every 9s")))
+        self.put(b"x", queue=b"failed.dead")
+        for name in (b"configured", b"emptied", b"timed", b"failed"):
+            self.use(name)
+            self.one(queuecommands.encode_delete_queue(name))
+        self.use(b"kept")
+        self.assertEqual((self.pages(9), self.page()["count"]), ([["failed", "kept", "timed"]], 3))
+        self.assertEqual(told(self.machine).all_queues["acknowledged"], 5)
+        self.use(b"emptied")
+        self.assertIn("emptied", self.column("ready"))
+
+    def test_dead_letters_and_recent_activity_break_ties(self):
+        for name in (b"a unused", b"b polled", b"c earlier", b"leased"):
+            self.configure(name, delivery_limit=9)
+        self.use(b"c earlier")
+        self.put(b"x", queue=b"leased")
+        self.lease(queue=b"leased", lease_ms=HOUR_MS)
+        self.put(b"x", queue=b"z failed.dead")
+        for name, priority in ((b"old", 0), (b"old urgent", 3)):
+            self.put(b"x", queue=name, priority=priority)
+        self.clock(2 * RECENT_MS)
+        self.one(commands.encode_dequeue(b"b polled"))
+        self.use(b"used")
+        for name, priority in ((b"recent", 0), (b"recent urgent", 3)):
+            self.put(b"x", queue=name, priority=priority)
+        names = ["recent", "recent urgent", "old", "old urgent",
+                 "z failed", "leased", "used", "a unused", "b polled", "c earlier"]
+        for now_ms in (2 * RECENT_MS, 3 * RECENT_MS):
+            self.clock(now_ms)
+            self.assertEqual(self.pages(1, order="ready"), [[name] for name in names])
+            self.assertEqual(self.pages(99, order="ready"), [names])
+        self.clock(3 * RECENT_MS + 1)
+        self.assertEqual(self.pages(99, order="ready")[0][-1], "used")
+
 
 class DeadLetterTest(ListCase):
     """`live` has messages and dead letters. `lost` has only dead letters, as after a restart."""
@@ -160,7 +212,8 @@ class DeadLetterTest(ListCase):
             for name, sizes in rows.items():
                 if name.startswith("q") and sizes[place]:
                     self.put(*[b"x"] * sizes[place], queue=f"{name}{ending}".encode())
-        for order, key in (("name", str), ("ready", lambda name: (-rows[name][0], name)),
+        for order, key in (("name", str),
+                           ("ready", lambda name: (-rows[name][0], not rows[name][1], name)),
                            ("dead_letters", lambda name: (-rows[name][1], name))):
             names = sorted(rows, key=key)
             self.assertEqual(self.pages(100, order=order),

@@ -97,6 +97,7 @@ QUEUE_CASES = [
      'schedule q n "0 3 * * *" zone UTC group g priority 2 ttl 9 ms "m"'),
     (schedules.encode_schedule(schedules.Schedule(b"q", b"n")), "schedule q n remove"),
     (schedules.encode_schedules(b"p", limit=9), "schedules prefix p limit 9"),
+    (schedules.encode_schedule_get(b"q", b"n"), "schedule_get q n"),
     (schedules.encode_tick(schedules.Tick(b"q", b"n", 4, 60, 120, -3600)),
      "tick q n version 4 next 60 following 120 offset -3600"),
     (encode_throttle(Allowance(900, 16, 256, 8)), "throttle spare 900 few 16 queues 256 replies 8"),
