@@ -2,7 +2,8 @@
 
 Exit status: 0 stopped; 1 cannot listen or use the certificate, or the cluster was replaced, with
 one line; 2 wrong arguments. It prints its address on stdout, and after that only its own problems
-and changes of its certificate, on stderr. SIGHUP loads the certificate again, and never ends it.
+and changes of its certificate, on stderr. SIGHUP loads the certificate again. It ends the process
+only if its terminal was closed.
 """
 
 import argparse
@@ -56,7 +57,6 @@ from raftnet.wire.address import format_address, parse_address
 if TYPE_CHECKING:
     from raftnet.web.renewal import ServedCertificate
 
-_SIGHUP = getattr(signal, "SIGHUP", None)       # Windows lacks it
 _PROGRAM = WEB_COMMAND.removeprefix("python3 tools/")
 _HOST, _HOST_6, _PORT = "127.0.0.1", "::1", 8080
 _THREADS_MAX = 1_000            # a look-up of a name may take one of them for half a minute
@@ -76,8 +76,6 @@ For Amazon SQS clients, set AWS_ENDPOINT_URL=http://localhost:8080.
 
 def main(argv: list[str]) -> int:
     """Serve until a signal; gives the exit status."""
-    if _SIGHUP:
-        signal.signal(_SIGHUP, signal.SIG_IGN)
     parser = _parser()
     arguments = parser.parse_args(meant_words(argv, lambda: names_of(parser)))
     host, port = arguments.listen
@@ -122,13 +120,12 @@ async def _serve(endpoint: Endpoint, arguments: argparse.Namespace,
     for number in (signal.SIGINT, signal.SIGTERM):
         # not loop.add_signal_handler, which Windows lacks
         signal.signal(number, lambda *_: loop.call_soon_threadsafe(stopped.set))
+    _handle_sighup(stopped, certificate)
     wrap = certificate.wrap if certificate else None
     (host, port), has_tokens = arguments.listen, bool(endpoint.credentials)
     async with AsyncClient(endpoint) as client, contextlib.AsyncExitStack() as stack:
         if certificate:
             stack.callback(asyncio.create_task(certificate.follow()).cancel)
-            if _SIGHUP:
-                signal.signal(_SIGHUP, lambda *_: loop.call_soon_threadsafe(certificate.asked.set))
         limits = Limits(connections_max=_connections_max(has_tokens))
         service, router = Service(client, shares=Shares(limits)), Router((*ROUTES, *PAGE_ROUTES))
         callers = await stack.enter_async_context(Callers(service, router)) if has_tokens else None
@@ -165,6 +162,21 @@ async def _serve(endpoint: Endpoint, arguments: argparse.Namespace,
     if replaced.done():
         print(f"{_PROGRAM}: {replaced.result()}", file=sys.stderr, flush=True)
     os._exit(int(replaced.done()))      # the interpreter's own end would wait for look-ups of names
+
+
+def _handle_sighup(stopped: asyncio.Event, certificate: "ServedCertificate | None") -> None:
+    """Let SIGHUP load the certificate, or stop the process if its terminal was closed."""
+    if not hasattr(signal, "SIGHUP"):       # Windows
+        return
+    loop, has_nohup = asyncio.get_running_loop(), signal.getsignal(signal.SIGHUP) == signal.SIG_IGN
+    terminals = [] if has_nohup else list(filter(os.isatty, range(3)))
+
+    def hang_up() -> None:
+        if not all(map(os.isatty, terminals)):
+            stopped.set()
+        elif certificate:
+            certificate.asked.set()
+    signal.signal(signal.SIGHUP, lambda *_: loop.call_soon_threadsafe(hang_up))
 
 
 def _reason(error: OSError, place: str) -> str:

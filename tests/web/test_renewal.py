@@ -166,6 +166,30 @@ class Processes(unittest.TestCase):
         self.assertEqual(ssl.PEM_cert_to_DER_cert(served), new)
         self.assertEqual(web.interrupt(), 0)
 
+    def test_sighup_ends_it_only_if_its_terminal_was_closed(self):
+        folder = self.enterContext(tempfile.TemporaryDirectory())
+        port, node = free_ports(2)
+        ours, theirs = os.openpty()
+
+        def log_in():
+            signal.signal(signal.SIGHUP, signal.SIG_DFL)    # the tests may run under nohup
+            os.login_tty(theirs)
+        web = subprocess.Popen(
+            [sys.executable, "-m", "raftnet", "web", "--listen", str(port), "--servers",
+             f"{HOST}:{node}", "--plots", f"{folder}/plots"], cwd=ROOT,
+            preexec_fn=log_in)      # noqa: PLW1509
+        self.addCleanup(web.wait)
+        self.addCleanup(web.kill)
+        os.close(theirs)
+        with open(ours, "rb") as terminal:
+            next(line for line in terminal if b"open http://" in line)
+            web.send_signal(signal.SIGHUP)
+            connection = http.client.HTTPConnection(HOST, port, timeout=LIMIT_S)
+            self.addCleanup(connection.close)
+            connection.request("GET", "/openapi.json")
+            self.assertEqual(connection.getresponse().status, 200)
+        self.assertEqual(web.wait(LIMIT_S), 0)
+
     def test_sighup_keeps_plain_http_but_closing_the_terminal_ends_a_local_cluster(self):
         folder = self.enterContext(tempfile.TemporaryDirectory())
         ports = free_ports(2)
