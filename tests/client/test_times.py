@@ -103,7 +103,7 @@ class TimesTest(unittest.TestCase):
         given = {"dead_letter": "failed", "delivery_limit": 5, "ttl": 3600, "max_messages": 9,
                  "max_bytes": 1024, "overflow": "dead-letter", "dedup_window": 300,
                  "backoff": 0.25, "backoff_max": 600, "expired": "drop", "group_limit": 2,
-                 "max_leased": 3, "rate": 0.5}
+                 "max_leased": 3, "rate": 0.5, "paused": True}
         self.queue.configure(**given | {"ttl": timedelta(hours=1), "backoff": "250ms"})
         settings = self.queue.describe().settings
         self.assertEqual({name: settings[name] for name in given}, given)
