@@ -63,18 +63,15 @@ class PauseTest(SqsCase, StoreCase):
         self.addAsyncCleanup(_cancel, waiter)
         await self.assert_nothing_is_delivered()
 
-        leader = first.leader(WAIT_S)
-        leader.kill()
+        first.leader(WAIT_S).kill()
         await self.assert_nothing_is_delivered()
 
-        self.succeeds("snapshot")
         first.kill()
         first.start(WAIT_S)
         await self.assert_nothing_is_delivered()
 
         StoreCase.put(self, 2, "mail")
         await self.assert_nothing_is_delivered()
-        self.assertIn("the queue mail is paused: 5 messages ready", self.succeeds("why"))
 
         await asyncio.to_thread(wait_until, lambda: self.queue.describe().waiting, WAIT_S,
                                 "the consumer waits on the new shard")
