@@ -43,7 +43,11 @@ _SERVICE = re.compile(r"systemctl (enable --now|stop|restart) (raftnet\S+)")
 _PROCESS = re.compile(r"\bPID\b.*# the process of (\S+)")
 _COMMENT = re.compile(r"( &)?\s+# .*")      # a node runs in the background anyway
 _BEFORE_NODES = ("raftnet secret new ", "NODES=")
-_PROGRESS = re.compile(r"^.* is taking a snapshot \(\d+ s so far\)\n", re.MULTILINE)  # if slow
+# The lines that `backup`, `add` and `members --set` print on stderr if they take over a second.
+_PROGRESS = re.compile(
+    r"^(mqclient|raftnet): (.* is taking a snapshot \(\d+ s so far\)|[\d.]+ \w+ of [\d.]+ \w+"
+    r"|.*membership change.* is not committed yet|\S+ has not joined yet.*|\S+: learner, has .*"
+    r"|to be removed: .*)\n", re.MULTILINE)
 _NEEDS_SHELL = re.compile(r"[|<>&;$*~]")
 _PROGRAMS = {"python3": [sys.executable], "raftnet": [sys.executable, "-m", "raftnet"]}
 # `nc -q1 HOST PORT`, for machines without netcat
