@@ -26,8 +26,8 @@ _LIMITS = {Setting.GROUP_LIMIT: (1, 1, 1, 1, 2, 3, 0), Setting.LEASED_MAX: (0, 0
            Setting.RATE_PER_DAY: (0, 0, _PER_SECOND, 3 * _PER_SECOND, 20 * _PER_SECOND)}
 _WORK = (("enqueue_tagged", 36), ("ack_with", 24), ("lease", 10), ("dequeue", 4), ("limit", 5),
          ("subscribe", 4), ("schedule", 4), ("job_key", 3), ("WAIT", 4))
-# Only every seventh seed pauses queues, because a paused queue exercises little else.
-PAUSES_EVERY, _PAUSE_SHARE = 7, 12
+# Only every seventh seed has this work, because a paused queue exercises little else.
+_RARE_EVERY, _RARE_WORDS = 7, ("pause",) * 12 + ("get_schedule",) * 6
 
 
 class JobWorker(SimulatedWorker):
@@ -40,9 +40,9 @@ class JobWorker(SimulatedWorker):
         self._has_begun = False
         # Only another rule gives a schedule a new version, which a TICK in flight must notice.
         self._first_rule = b"every 3s" if number % 2 else b"every 2s"
-        if cluster.seed % PAUSES_EVERY == 0:
-            self.WORDS += ("pause",) * _PAUSE_SHARE
-            self.SINGLE_WORDS += ("pause",) * _PAUSE_SHARE
+        if cluster.seed % _RARE_EVERY == 0:
+            self.WORDS += _RARE_WORDS
+            self.SINGLE_WORDS += _RARE_WORDS
         super().__init__(cluster, number)
 
     def _next(self) -> None:
@@ -124,6 +124,10 @@ class JobWorker(SimulatedWorker):
             return schedules.encode_schedule(Schedule(queue, name))
         rule = self._pick(list(self._pick((INTERVALS, CRONS))))
         return schedules.encode_schedule(self._definition(queue, name, rule))
+
+    def _get_schedule(self) -> bytes:
+        return schedules.encode_schedule_get(self._pick((TOPIC, b"jobs")),
+                                             self._pick((b"first", b"second")))
 
     def _definition(self, queue: bytes, name: bytes, rule: bytes) -> Schedule:
         zone = ZONE if rule in CRONS and self.scheduler.chance(70) else "UTC"
