@@ -15,14 +15,14 @@ class StateLoader(PieceLoader):
 
     def __init__(self, machine_config: MachineConfig, wire_config: WireConfig,
                  pager: Pager | None = None) -> None:
-        self._loaded = Machine(machine_config, wire_config, pager)
-        super().__init__(self._loaded, may_refer=True)
+        self.loaded = Machine(machine_config, wire_config, pager)
+        super().__init__(self.loaded, may_refer=True)
 
     def finish(self) -> Machine:
         """Return the machine. Raises MalformedError if pieces are missing, or a total is too high.
         A shard may exceed the totals, because it never refuses an install."""
         super().finish()
-        machine = self._loaded
+        machine = self.loaded
         executor, config = machine.executor, machine.executor.config
         for count, most, what in (
                 (len(executor.kv.by_key), config.keys_max, "keys"),

@@ -84,9 +84,17 @@ class Receiver:
 
     def _build(self, identity: SnapshotId) -> Iterator[int]:
         """Gives the bytes of each piece that was done."""
+        state = self._state
+        loader = StateLoader(state.config.machine, state.config.wire, state.new_pager())
+        try:
+            yield from self._load(loader, identity)
+        finally:        # also if the next snapshot replaces this generator
+            if self._built is None or self._built[1] is not loader.loaded:
+                self._discard(loader.loaded)
+
+    def _load(self, loader: StateLoader, identity: SnapshotId) -> Iterator[int]:
         state, raft = self._state, self._state.raft
         assert raft is not None
-        loader = StateLoader(state.config.machine, state.config.wire, state.new_pager())
         file = None
         try:
             file = SnapshotFile.open(state.store.disk, RECEIVED_NAME)
@@ -123,12 +131,22 @@ class Receiver:
             if file is not None:
                 file.close()
         if raft.snapshot_received(meta):
+            self._forget()
             self._built, self.pinned_index = (meta, machine, places), meta.index
 
     def forget_up_to(self, index: int) -> None:
         """Let go of a received snapshot once the current one, at this index, is at least as new."""
         if index >= self.pinned_index:
-            self._built, self.pinned_index = None, 0
+            self._forget()
+
+    def _forget(self) -> None:
+        if self._built is not None:
+            self._discard(self._built[1])
+        self._built, self.pinned_index = None, 0
+
+    def _discard(self, machine: Machine) -> None:
+        """Free a machine that was not installed. It has cycles, and nodes run no collector."""
+        deque(dismantle(machine, self._config.slice_messages), maxlen=0)
 
     def take_machine(self, meta: SnapshotMeta) -> tuple[Machine, list[Place]]:
         """Return the machine that was built, and the places of its pages if the received file has

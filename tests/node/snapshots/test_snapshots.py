@@ -4,7 +4,7 @@ import unittest
 from unittest import mock
 
 from raftnet.config import Config, RaftConfig, SnapshotConfig
-from raftnet.errors import CorruptFileError, ErrorCode
+from raftnet.errors import CorruptFileError, ErrorCode, MalformedError
 from raftnet.node.snapshots.capture import Capture
 from raftnet.node.snapshots.rebuild import make_snapshot
 from raftnet.node.snapshots.snapshots import Snapshots
@@ -270,6 +270,25 @@ class TestInstalling(SnapshotCase):
         self.assertTrue(any("rejected the received snapshot" in line for line in node.lines.lines),
                         node.lines.lines)
 
+
+    def test_a_machine_that_is_not_installed_is_freed_without_the_collector(self):
+        nodes = self.begin()
+        away = next(a for a in ADDRESSES if nodes.nodes[a] is not nodes.serving())
+        nodes.kill(away)
+        self.pass_messages(nodes, 100)
+        built = []
+
+        def reject_the_first(machine, _):
+            built.append(machine)
+            self.assertTrue(machine.executor.queues.by_name)
+            if len(built) == 1:
+                raise MalformedError("it is the first")
+        with mock.patch("raftnet.node.snapshots.receiving.check_machine", reject_the_first):
+            nodes.revive(away)
+            nodes.run_until(lambda: len(built) > 1 and nodes.settled())
+        self.assertEqual((built[0].executor.queues.by_name, built[0].executor.deliveries),
+                         ({}, None))
+        self.assertTrue(nodes.nodes[away].state.machine.executor.queues.by_name)
 
     def test_a_leader_whose_own_file_is_damaged_ends(self):
         nodes = self.begin(small(log_bytes_min=1_000_000))
