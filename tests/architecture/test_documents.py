@@ -68,8 +68,8 @@ class DocumentsTest(unittest.TestCase):
         self.assertEqual(found, [])
 
     def test_cited_headings_are_there(self):
-        known = {name.removesuffix(".md"): headings(read(f"{MANUAL}/{name}"))
-                 for name in os.listdir(os.path.join(ROOT, MANUAL)) if name.endswith(".md")}
+        known = {os.path.basename(path).removesuffix(".md"): headings(read(path))
+                 for path in paths(".md") if path.startswith(MANUAL)}
         known["protocol"] = headings(read("protocol.md"))
         citations = {(path, *citation) for path in paths(".py", ".txt")
                      if "architecture" not in path

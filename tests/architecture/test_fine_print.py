@@ -1,7 +1,7 @@
 """The fine print: rules on which safety hangs, and the tests and scenarios that hold each of them.
 
 One of these fails when its rule is broken. All rules are also under the invariants of the
-simulator. docs/design.md has the reasons.
+simulator. design.md has the reasons.
 """
 
 import os

@@ -9,12 +9,14 @@ DOCUMENTS = {
     "containers.md": "tests/deploy/long_pods.py runs it, but for `docker build` and `docker run`",
     "demonstration.md": "tests/tools/test_demo.py plays the same",
     "django.md": "needs Django: tasks/long_django.py runs it",
-    "files.md": "tests/wire compares its tables and examples",
+    "internals/README.md": "has no examples",
+    "internals/files.md": "tests/wire compares its tables and examples",
+    "internals/peers.md": "tests/wire compares its tables and examples",
     "sqs.md": "needs the SDKs: long_with_examples.py and long_with_celery.py in web/sqs run it",
     "tasks.md": "needs FastAPI and pytest: tasks/long_manual.py runs it",
+    "tutorial.md": "needs an installed wheel: long_tutorial.py runs it",
     "workers.md": "workers/test_programs.py and systems/long_frameworks.py run its programs",
     "machines.md": "long_fourmachines.py runs it, on hosts of an emulated network",
-    "peers.md": "tests/wire compares its tables and examples",
 }
 BLOCKS = {
     "pip install .": "needs packages from elsewhere: tests/systems/long_installed.py does the same",

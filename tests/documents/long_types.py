@@ -50,7 +50,8 @@ def modules_of(page: str) -> list[str]:
 
 def main(checker: list[str]) -> int:
     """Print the errors, and return the checker's exit status."""
-    pages = ["README.md", *sorted(glob.glob("raftnet/docs/*.md", root_dir=ROOT))]
+    pages = ["README.md", *sorted(glob.glob("raftnet/docs/**/*.md", root_dir=ROOT,
+                                            recursive=True))]
     modules = [(page, source) for page in pages for source in modules_of(page)]
     modules += [(path, Path(ROOT, path).read_text("utf-8"))
                 for path in sorted(glob.glob("tests/documents/typed_*.py", root_dir=ROOT))]

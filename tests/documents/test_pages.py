@@ -1,5 +1,6 @@
 """Each page is typed in, from top to bottom, and gives what it shows."""
 
+import glob
 import os
 import shutil
 import unittest
@@ -13,8 +14,8 @@ from tools.processes import ROOT
 setUpModule = forks.instead_of_starts
 
 MANUAL = "raftnet/docs"
-PAGES = ["README.md", *(f"{MANUAL}/{name}" for name in sorted(os.listdir(f"{ROOT}/{MANUAL}"))
-                        if name.endswith(".md") and name not in DOCUMENTS)]
+PAGES = ["README.md", *(f"{MANUAL}/{name}" for name in sorted(
+    glob.glob("**/*.md", root_dir=f"{ROOT}/{MANUAL}", recursive=True)) if name not in DOCUMENTS)]
 
 
 class Pages(unittest.TestCase):

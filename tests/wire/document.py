@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 ROOT = Path(__file__).parents[2]
-FILES = ("protocol.md", "raftnet/docs/peers.md", "raftnet/docs/files.md")
+FILES = ("protocol.md", "raftnet/docs/internals/peers.md", "raftnet/docs/internals/files.md")
 SIZES = {"u8": 1, "u16": 2, "u32": 4, "u64": 8, "flag": 1}
 LAYOUT = ["at", "type", "field", "meaning"]
 _CONTINUATION = r"\n(?: {2}| {4})(?=[^ ])"      # a bullet and its nested bullets are one line

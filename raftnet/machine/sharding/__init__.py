@@ -1,4 +1,4 @@
-"""A machine as one shard of a store (docs/design.md, Sharding).
+"""A machine as one shard of a store (design.md, Sharding).
 
 table.py        the map, the parcels, and the check that a request's slots are here
 operations.py   the handlers of the commands

@@ -10,7 +10,8 @@ from tools.processes import ROOT
 
 class PhasesTest(unittest.TestCase):
     def test_peers_md_has_the_same_table(self):
-        with open(os.path.join(ROOT, "raftnet", "docs", "peers.md"), encoding="utf-8") as file:
+        with open(os.path.join(ROOT, "raftnet", "docs", "internals", "peers.md"),
+                  encoding="utf-8") as file:
             text = file.read().split("## Becoming a member\n")[1].split("\n### ")[0]
         rows = re.findall(r"^\| (.+?) \| (.+) \| (.+?) \|$", text, re.MULTILINE)
         found = {(state, event, to) for states, event, to in rows for state in states.split(", ")}
