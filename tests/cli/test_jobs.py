@@ -199,6 +199,15 @@ class Mistakes(JobsCase):
                 self.assert_one_line(2, text, *words)
         self.assertEqual(self.leader.served + self.follower.served, 0)
 
+    def test_queues_that_cannot_store_results_say_so(self):
+        self.run_words("subscribe", "news", "-q", "a")
+        for queue, text in (("news", "a topic cannot store results: submit the job to one queue"),
+                            ("a.dead", "a dead-letter queue cannot store results: use a queue"),
+                            ("q" * 230, "a queue with stored results has at most 229 bytes")):
+            status, _, err = self.run_words("enqueue", "-q", queue, "--keep", "1h", "x")
+            self.assertEqual(status, 1)
+            self.assertIn(text, err)
+
     def test_hints(self):
         for line, text in (("submit x", "did you mean enqueue --keep?"),
                            ("publish x", "did you mean enqueue?"),

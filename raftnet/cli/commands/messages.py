@@ -56,8 +56,8 @@ _REASON = argument("--reason", metavar="TEXT", type=kinds.reason, default="",
              "of a group are delivered in order, one at a time, and groups take turns (default: "
              "no group)"),
     argument("--keep", metavar="TIME", type=kinds.ttl, default=0.0,
-             help="make each message a job, and keep its result for this long after it has "
-             "finished; the result command prints it (default: 0, no result)"),
+             help="store the result of each message's job, and keep it for this long after the job "
+             "has ended; the result command prints it (default: 0, no stored result)"),
     resume_option(lineplace.resumed, "; when reading stdin, also pass the same input"),
     takes_text=True, creates_names=True, stray_word="message",
     examples=("enqueue -q jobs 'send mail'",

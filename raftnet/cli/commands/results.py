@@ -14,10 +14,11 @@ COMMANDS = Commands()
 
 
 @COMMANDS.add(
-    "result", (Section.JOBS, 1, "print the result of a job"),
-    "Print the result of a job. A job is a message that was enqueued with --keep. Its result is "
-    "the text of ack --result, or the value that a worker's function returned, as JSON. Exits with "
-    "status 1 if the job has failed, and with status 3 if it is pending or unknown.", QUEUE,
+    "result", (Section.JOBS, 1, "print the stored result of a job"),
+    "Print the stored result of a job. A result is stored only if the message was enqueued with "
+    "--keep. It is the text of ack --result, or the value that a worker's function returned, as "
+    "JSON. Exits with status 1 if the job has failed, and with status 3 if it is pending or "
+    "unknown.", QUEUE,
     argument("id", metavar="ID", type=kinds.positive, help="the id that enqueue printed"),
     argument("--wait", metavar="TIME", type=kinds.wait, default=0.0,
              help="if the job is pending, wait up to this long for it (default: do not wait)"),

@@ -36,9 +36,10 @@ _MEANINGS = {
 @COMMANDS.add(
     "cancel", (Section.MESSAGES, 7, "remove messages by id"),
     "Remove messages from a queue, unless they are leased. Prints each id with its outcome: "
-    "cancelled, leased or unknown. Exits with status 1 unless all messages were cancelled. A "
-    'cancelled job fails with the reason "cancelled", and its group continues. To delete dead '
-    "letters, select the dead-letter queue with -q.", QUEUE, _IDS, resume_option(),
+    "cancelled, leased or unknown. Exits with status 1 unless all messages were cancelled. A job "
+    'with a stored result fails with the reason "cancelled". The group of a cancelled message '
+    "continues. To delete dead letters, select the dead-letter queue with -q.",
+    QUEUE, _IDS, resume_option(),
     examples=("cancel -q jobs 4 7", "cancel -q jobs.dead 12"))
 def cancel(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Remove messages that are not leased."""

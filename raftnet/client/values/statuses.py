@@ -78,12 +78,17 @@ LIMIT_MEANING = {
                                   f"{_MACHINE.schedule_message_bytes_max} bytes: store the data in "
                                   "a key, and send the key's name",
 }
-# What to do about the limits that a node states as a sentence.
-_LIMIT_ADVICE = {
-    b"a topic takes no jobs": "submit the job to one queue, or publish without a keep time",
-    b"a dead-letter queue takes no jobs": "use a queue whose name does not end in .dead",
-    b"the name of a queue with jobs has at most 229 bytes": "use a shorter name",
-    b"a queue is not its own dead-letter queue": "name a different queue",
+# The limits that a node states as a sentence, which is replicated state and cannot change, and the
+# text that users get instead.
+_LIMIT_TEXTS = {
+    b"a topic takes no jobs": "a topic cannot store results: submit the job to one queue, or "
+                              "publish without a keep time",
+    b"a dead-letter queue takes no jobs": "a dead-letter queue cannot store results: use a queue "
+                                          "whose name does not end in .dead",
+    b"the name of a queue with jobs has at most 229 bytes":
+        "the name of a queue with stored results has at most 229 bytes: use a shorter name",
+    b"a queue is not its own dead-letter queue":
+        "a queue is not its own dead-letter queue: name a different queue",
 }
 
 
@@ -109,8 +114,8 @@ def check_status(status: int, payload: bytes, operation: int | None = None) -> N
         name = detail.rpartition(" ")[2]
         if name in LIMIT_MEANING:
             limit, detail = name, f"{LIMIT_MEANING[name]} ({name})"
-        elif payload in _LIMIT_ADVICE:
-            detail += f": {_LIMIT_ADVICE[payload]}"
+        elif payload in _LIMIT_TEXTS:
+            detail = _LIMIT_TEXTS[payload]
     raise RefusedError(code, f"{describe_status(status)}: {detail}", status=status, limit=limit)
 
 

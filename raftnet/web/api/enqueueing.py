@@ -202,8 +202,8 @@ ROUTES = (
                        "`dedup`",
                        LINES | as_json(ref("Enqueued")))},
           (PRIORITY, DELAY, TTL, GROUP,
-           Parameter("keep", time("ttl_ms_max"), "make the message a job, and keep its result for "
-                     "this long after the job has ended", seconds("ttl_ms_max")),
+           Parameter("keep", time("ttl_ms_max"), "store the job's result, and keep it for this "
+                     "long after the job has ended", seconds("ttl_ms_max")),
            Parameter("dedup", _dedup, "deduplication id: a message with the same id is not "
                      "enqueued again within the queue's `dedup-window` (default: 5 minutes)",
                      SHORT | {"minLength": 1}),

@@ -17,7 +17,7 @@ async def get_job(call: Call) -> Response:
     job_id = read_id(call.names["id"].decode(errors="replace"))
     if len(call.names["queue"]) > JOB_QUEUE_BYTES_MAX:
         raise Problem(404, f"a queue whose name has more than {JOB_QUEUE_BYTES_MAX} bytes has no "
-                      "jobs: check the name", state="unknown")
+                      "stored results: check the name", state="unknown")
     wait_s = call.given.get("wait", 0.0)
     if not wait_s:
         await call.service.acks.settled(shard=call.shard)       # it may just have been taken
@@ -36,8 +36,8 @@ async def get_job(call: Call) -> Response:
     if state == "failed":
         reason = printable(data[:_REASON_BYTES_MAX])
         raise Problem(409, f"job {job_id} failed: {reason[:200]!r}", state=state, reason=reason)
-    raise Problem(404, f"this queue has no job {job_id}: its result has expired, or the message "
-                  "was enqueued without ?keep=", state=state)
+    raise Problem(404, f"this queue has no stored result for job {job_id}: the result has expired, "
+                  "or the message was enqueued without ?keep=", state=state)
 
 
 ROUTES = (

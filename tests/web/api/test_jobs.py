@@ -208,7 +208,9 @@ class Results(QueueCase):
         receipt = (await self.post(f"{self.path}/lease")).headers["Receipt"]
         self.assertEqual((await self.post(f"/ack/{receipt}", "dropped")).status, 204)
         await self.assert_refused("GET", f"{self.path}/jobs/{plain}?wait=1h", None, "keep", 404)
-        await self.assert_refused("GET", f"/queues/{'q' * 255}/jobs/1", None, "229", 404)
+        await self.assert_refused("GET", f"{self.path}/jobs/{plain}", None, "no stored result", 404)
+        await self.assert_refused("GET", f"/queues/{'q' * 255}/jobs/1", None,
+                                  "229 bytes has no stored results", 404)
         for rest in ("0", "x", "%FF", "9" * 5000, "1?wait=2h"):
             await self.assert_refused("GET", f"{self.path}/jobs/{rest}", None, "")
 
