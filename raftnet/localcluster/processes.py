@@ -51,8 +51,8 @@ from raftnet.wire.requests import NodeStatus, decode_status
 try:
     import fcntl as _fcntl          # as every node does
 except ImportError:             # Windows; whatever starts nodes comes by here
-    sys.exit("nodes and their tools require Linux, macOS or WSL; only mqclient.py and the client "
-             "library run on this system")
+    sys.exit("nodes and their tools require Linux, macOS or WSL; only the client commands and the "
+             "client library run on this system")
 
 _SECRET_COPIES = contextlib.ExitStack()     # of secrets from pipes; open until the process ends
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))

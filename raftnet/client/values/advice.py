@@ -18,8 +18,8 @@ AS_BEFORE = "with its original command and data directory"
 NEW_ADDRESS = "NEW-ADDRESS"         # placeholders, which the operator replaces
 NEW_DIRECTORY = "NEW-DIRECTORY"
 SECRET_FILE = "SECRET-FILE"
-_CLIENT = f"python3 {CLIENT_COMMAND}" if IS_CHECKOUT else CLIENT_COMMAND
-_PROGRAMS = "|".join(map(re.escape, (NODE_COMMAND, CLUSTER_COMMAND, _CLIENT)))
+CLIENT_PROGRAM = f"python3 {CLIENT_COMMAND}" if IS_CHECKOUT else CLIENT_COMMAND
+_PROGRAMS = "|".join(map(re.escape, (NODE_COMMAND, CLUSTER_COMMAND, CLIENT_PROGRAM)))
 # A command in a finding's advice follows a colon, and ends at a semicolon or with the text.
 COMMAND = re.compile(rf"(?<=: )((?:{_PROGRAMS})[^;]*)")
 _FOUNDERS_MIN = 3                   # a shorter server list probably omits some nodes
@@ -56,7 +56,7 @@ def new_cluster_command(servers: list[str]) -> str:
 
 def add_node_command(address: str, server: str) -> str:
     """Return the command that adds a running, empty node to the cluster of `server`."""
-    return f"{_CLIENT} {shlex.join(['-s', server, 'add', address])}"
+    return f"{CLIENT_PROGRAM} {shlex.join(['-s', server, 'add', address])}"
 
 
 def _insecure(addresses: list[str]) -> list[str]:

@@ -1,7 +1,7 @@
 """A moment is one object with the cluster's state at one time, as the dashboard shows it. It has
 names, numbers and short texts; each view requests any further data itself."""
 
-from raftnet.client.values.advice import NEW_ADDRESS, new_node_command
+from raftnet.client.values.advice import CLIENT_PROGRAM, NEW_ADDRESS, new_node_command
 from raftnet.report.jsonforms import Object
 from raftnet.web.observer.clusterreport import ClusterReport
 from raftnet.web.page.events import Events
@@ -26,6 +26,7 @@ def moment_object(report: ClusterReport, events: Events, is_read_only: bool) -> 
         "findings": finding_objects(report),
         "news": events.news(report.moment.time) if leader is not None else None,
         "events": events.number,
+        "program": CLIENT_PROGRAM,
         "join": new_node_command(NEW_ADDRESS, contact, is_secured=report.look.has_credential),
         "nodes": nodes(report, events)} | ({"shard": shard} if (shard := shard_of(report)) else {})
 

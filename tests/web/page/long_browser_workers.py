@@ -59,6 +59,7 @@ class FormsTest(unittest.TestCase):
     def test_a_pool_is_idle_and_then_busy(self):
         page = self.open("workers", 390)
         page.sees("To start a worker pool")
+        page.sees("python3 mqclient.py work tasks:run -q jobs")
         self.assertEqual(page.run("document.title"), "Workers – raftnet")
         pool = self.start_pool()
         page.wait(rf"/:{pool.pid}\s+Idle\s+mail\s+sms/.test({ROW})")

@@ -140,7 +140,7 @@ const unnameable = name => ({
   look() {},
   end() {},
   draw: () =>
-    h("p", {class: "empty"}, `Browsers cannot request the name "${name}". Use mqclient.py.`),
+    h("p", {class: "empty"}, `Browsers cannot request the name "${name}". Use the command line.`),
 });
 
 let subject = null; // the escaped name of the queue that is shown

@@ -150,7 +150,8 @@ export function open(_, redraw) {
     list.ask(`page/workers?find=${encode(find)}`);
   };
 
-  function content(data, now) {
+  function content(data, moment) {
+    const now = Math.max(moment.time, data.time);
     if (data.consumers.length)
       return [
         table(data.consumers, now, lines),
@@ -166,7 +167,7 @@ export function open(_, redraw) {
       "div",
       {class: "empty"},
       h("p", {}, "No consumer holds a message or waits for one. To start a worker pool, run:"),
-      command("python3 mqclient.py work tasks:run -q jobs"),
+      command(`${moment.program} work tasks:run -q jobs`),
     );
   }
 
@@ -197,7 +198,7 @@ export function open(_, redraw) {
           : list.data
             ? outdated(moment, list.data.time)
             : h("p", {class: "empty"}, "Loading …"),
-        list.data && [limits(list.data), content(list.data, Math.max(moment.time, list.data.time))],
+        list.data && [limits(list.data), content(list.data, moment)],
       ),
     ],
   };

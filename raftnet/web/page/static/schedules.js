@@ -141,7 +141,7 @@ export function open(_, redraw) {
         "div",
         {class: "empty"},
         h("p", {}, "There are no schedules yet. To enqueue a message every hour, run:"),
-        command("python3 mqclient.py schedule -q jobs hourly hello --every 1h"),
+        command(`${moment.program} schedule -q jobs hourly hello --every 1h`),
       )
     );
   }
