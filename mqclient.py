@@ -6,10 +6,16 @@ import signal
 import sys
 
 INTERRUPTED = 130
+ROOT = os.path.dirname(os.path.realpath(__file__))
+# `mqclient.py node` is node.py itself, so that both use the same data directory.
+SCRIPTS = {"cluster": "tools/localcluster.py", "node": "node.py", "web": "tools/dashboard.py"}
 
-sys.path.insert(0, os.path.dirname(os.path.realpath(__file__)))     # also with PYTHONSAFEPATH
+sys.path.insert(0, ROOT)        # also with PYTHONSAFEPATH
 
-if __name__ == "__main__":
+if __name__ == "__main__" and sys.argv[1:] and sys.argv[1] in SCRIPTS:
+    import runpy
+    runpy.run_path(os.path.join(ROOT, SCRIPTS[sys.argv.pop(1)]), run_name="__main__")
+elif __name__ == "__main__":
     # Ctrl-C while modules are read, before anything was asked: an end without a traceback. Who
     # ignores it (nohup) goes on to do so.
     loading = signal.getsignal(signal.SIGINT) is signal.default_int_handler

@@ -82,7 +82,8 @@ def _endpoint(arguments: argparse.Namespace) -> Endpoint:
 
 def _help(parser: CommandParser, topic: list[str]) -> int:
     try:
-        text = helptopics.explain(parser, topic)
+        text = (parser.format_full_help() if topic[:1] == [helptopics.ALL]
+                else helptopics.explain(parser, topic))
     except ValueError as error:
         parser.error(str(error))
     with contextlib.suppress(OSError):      # as --help does if the reader has gone

@@ -6,9 +6,8 @@ import functools
 from raftnet import CLIENT_COMMAND, CLIENT_NAME, IS_CHECKOUT, VERSION
 from raftnet.cli import arguments as kinds
 from raftnet.cli.commands import catalog
-from raftnet.cli.commands.helptopics import INSTALLED_PROGRAMS
 from raftnet.cli.display import helpformat
-from raftnet.cli.editing import completion, typos
+from raftnet.cli.editing import completion, typos, unknownwords
 from raftnet.cli.exitstatus import WRONG_ARGUMENTS
 from raftnet.cli.nextcommand import PROGRAM
 from raftnet.cli.terminal.text import one_line
@@ -19,14 +18,24 @@ from raftnet.input.redaction import hide_tokens
 from raftnet.input.repeats import MESSAGE_MAX, RepeatWarningParser
 from raftnet.input.suggestions import did_you_mean
 
-_PROGRAMS = """\
-other programs (each has its own --help):
-  raftnet cluster       run a cluster on this machine, until Ctrl-C
-  raftnet node ADDRESS  run one node, until Ctrl-C
-  raftnet web           serve the HTTP API and the dashboard
-  zattd                 run a node with the command line of zatt's server
+_INTRODUCTION = "raftnet is a replicated message queue and key-value store."
+# All options are named, in argparse's layout, because tools look for them in --help.
+_SHORT_HELP_END = f"""\
+options:
+  -s, --servers ADDRESS,...  the cluster's nodes (default: the local cluster)
+  --secret FILE, --timeout TIME, --json, --no-redirect, --version, -h, --help
 
+`{PROGRAM} help all` shows the other commands, and explains the
+options. `{PROGRAM} help COMMAND` explains one command.
+Without a command, you get an interactive prompt.
 """
+_COMPATIBILITY = f"""\
+compatibility (see `help compat`):
+  zatt import              copy a zatt node's data into the cluster
+  remove_server_from_list  another spelling of remove
+
+To run a node with the command line of zatt's server, use the separate program
+`{"python3 -m raftnet.zatt.zattd" if IS_CHECKOUT else "zattd"}`."""
 _EPILOG = """\
 A TIME is a duration such as 10s, 5m, 1h30m or 250ms. A SIZE is a size such as
 64M or 1.5G. A number without a unit means seconds or bytes.
@@ -36,9 +45,7 @@ exit status:
   1  the request was refused; the reason is on stderr
   2  invalid arguments
   3  nothing was found, for example in an empty queue
-  4  timeout; stderr shows whether the outcome is known, and how to resume
-
-For alternative command spellings and importing from zatt, see `help compat`."""
+  4  timeout; stderr shows whether the outcome is known, and how to resume"""
 
 
 class CommandParser(RepeatWarningParser):
@@ -47,12 +54,20 @@ class CommandParser(RepeatWarningParser):
 
     _words: list[str] = []
     _warnings: tuple[str, ...] = ()
-    introduction = ""       # if set, the description is this text and the overview of the commands
+    is_main = False         # the parser of the whole command line, not of a command or the prompt
 
     def format_help(self) -> str:
-        """Return the help. The overview is built only now, because it loads every command."""
-        if self.introduction:
-            self.description = f"{self.introduction}\n\n{catalog.overview(commands_of(self))}"
+        """Return the help; the main parser's has only the everyday commands."""
+        if not self.is_main:
+            return super().format_help()
+        everyday = catalog.everyday_overview(catalog.EVERYDAY)
+        return f"{self.format_usage()}\n{_INTRODUCTION}\n\n{everyday}\n\n{_SHORT_HELP_END}"
+
+    def format_full_help(self) -> str:
+        """Return the text of `help all`. It is built only now, because it loads every command."""
+        self.description = "\n\n".join([
+            f"{_INTRODUCTION}\n`{PROGRAM} help COMMAND` explains one command.",
+            catalog.overview([*catalog.PROGRAMS, *commands_of(self)]), _COMPATIBILITY])
         return super().format_help()
 
     def warn(self, text: str) -> None:
@@ -111,17 +126,17 @@ class CommandParser(RepeatWarningParser):
         """Whether it is one of the choices; argparse lists all of them, however many."""
         if action.choices is None or value in action.choices:
             return
+        if action.metavar == "COMMAND" and value in catalog.PROGRAMS:
+            raise argparse.ArgumentError(None, f"{value} has options of its own, which must follow "
+                                         f"its name: run `{PROGRAM} {value} [OPTION...]`")
         if action.metavar == "COMMAND":
-            like = did_you_mean(str(value), (*action.choices, *INSTALLED_PROGRAMS))
-            raise argparse.ArgumentError(None, f"{shown(value)} is not a command"
-                                         + (like or "; --help lists the commands"))
-        like = did_you_mean(str(value), action.choices)
+            raise argparse.ArgumentError(None, unknownwords.not_a_command(
+                str(value), [*action.choices, *catalog.PROGRAMS], at_prompt=not self.prog))
         if isinstance(action, argparse._SubParsersAction):
-            raise argparse.ArgumentError(None, f"{shown(value)} is not a subcommand of "
-                                         + self.prog.split()[-1]
-                                         + (like or f"; choose from {', '.join(action.choices)}"))
+            raise argparse.ArgumentError(None, unknownwords.not_a_subcommand(
+                self.prog.split()[-1], str(value), action.choices))
         raise argparse.ArgumentError(action, f"expected one of {', '.join(action.choices)}, got "
-                                     f"{shown(value)}{like}")
+                                     f"{shown(value)}{did_you_mean(str(value), action.choices)}")
 
 
 class _UnnamedParser:
@@ -139,17 +154,14 @@ def build_parser(words: list[str] | None = None, listed: bool = False) -> Comman
     """The whole command line. With `words`, only these can be parsed: the parser knows just the
     names of the other commands, and with `listed` their help lines, which completion needs."""
     parser = CommandParser(
-        prog=CLIENT_COMMAND, formatter_class=argparse.RawDescriptionHelpFormatter,
-        epilog=("" if IS_CHECKOUT else _PROGRAMS) + _EPILOG)
+        prog=CLIENT_COMMAND, formatter_class=argparse.RawDescriptionHelpFormatter, epilog=_EPILOG)
     _add_general(parser)
     parser.add_argument("--version", action="version", version=f"raftnet {VERSION}")
     parser.set_defaults(action=None, servers=None, timeout=None, json=False,
                         no_redirect=False, build_parser=build_parser)   # the last for `completion`
     add_commands(parser, general=True, words=words, listed=listed)
     parser.usage = "%(prog)s [OPTION...] COMMAND ..."      # not before: commands would repeat it
-    parser.introduction = (
-        "Command-line client for a raftnet cluster. Without a command, it opens an\n"
-        f"interactive prompt. For details, run `{PROGRAM} help COMMAND`.")
+    parser.is_main = True
     return parser
 
 

@@ -13,7 +13,7 @@ import threading
 
 from raftnet.cli import arguments as kinds, parsers, run
 from raftnet.cli.commands import catalog, helptopics
-from raftnet.cli.editing import completion, typedline, typos
+from raftnet.cli.editing import completion, typedline, typos, unknownwords
 from raftnet.cli.editing.notation import split_line, without_execute
 from raftnet.cli.exitstatus import DONE
 from raftnet.cli.output import Output
@@ -21,9 +21,7 @@ from raftnet.cli.terminal.text import one_line
 from raftnet.client.client import Client
 from raftnet.client.core.endpoint import endpoint_of
 from raftnet.errors import RaftnetError, RefusedError
-from raftnet.input.quoting import shown
 from raftnet.input.redaction import hide_tokens
-from raftnet.input.suggestions import did_you_mean
 from raftnet.wire.requests import NodeStatus
 
 try:
@@ -38,7 +36,7 @@ _ADDRESS_COLUMNS = 40       # of the prompt
 _ENDS = ("exit", "quit", "EOF")
 _HELP = "help"
 _HELP_END = """
-`help COMMAND` explains a command, and `help all` has a summary of each one.
+`help all` shows the other commands, and `help COMMAND` explains one command.
 `help compat` lists alternative spellings. Tab completes commands and names.
 Ctrl-C interrupts a command. Ctrl-D or `exit` closes the prompt."""
 
@@ -149,13 +147,11 @@ class Prompt(cmd.Cmd):
 
     def _parse(self, words: list[str]) -> argparse.Namespace | None:
         """None where it was said what is wrong."""
-        if words[0] not in self._commands and words[0] in catalog.NAMES:
-            self._output.say(f"{words[0]} does not work at the prompt; run it from your shell")
-            return None
         if words[0] not in self._commands and not words[0].startswith("--sec"):
-            like = did_you_mean(words[0], [*self._commands, "exit", _HELP])
-            self._output.say(f"{shown(words[0])} is not a command"
-                             + (like or "; help lists the commands"))
+            names = [*(name for name in catalog.NAMES if " " not in name), *catalog.PROGRAMS]
+            self._output.say(
+                helptopics.shell_only(words[0]) if words[0] in names else
+                unknownwords.not_a_command(words[0], [*names, "exit", "quit"], at_prompt=True))
             return None
         try:
             arguments = self._parser.parse_args(kinds.mark_literals(words))
@@ -171,13 +167,13 @@ class Prompt(cmd.Cmd):
 
     def _help(self, names: list[str]) -> None:
         if not names or names[0] in (_HELP, *_ENDS):
-            self.stdout.write(f"{catalog.compact_overview(self._commands)}\n{_HELP_END}\n")
+            self.stdout.write(f"{catalog.everyday_overview(self._commands)}\n{_HELP_END}\n")
             return
-        if names == [helptopics.ALL]:
+        if names[0] == helptopics.ALL:
             self.stdout.write(f"{catalog.overview(self._commands)}\n")
             return
         try:
-            self.stdout.write(helptopics.explain(self._parser, names))
+            self.stdout.write(helptopics.explain(self._parser, names, at_prompt=True))
         except ValueError as error:
             self._output.say(str(error))
 
@@ -196,7 +192,7 @@ class Prompt(cmd.Cmd):
             names = (*completion.listed_commands(self._parser), "exit", _HELP)
             found = [typed.with_rest(name, True) for name in names if name.startswith(typed.word)]
         else:
-            topics = (helptopics.ALL, helptopics.COMPAT) if typed.words == [_HELP] else ()
+            topics = helptopics.TOPICS if typed.words == [_HELP] else ()
             if typed.words[0] == _HELP:
                 typed = typed._replace(words=typed.words[1:])
             found = completion.complete(self._parser, typed, self._names)

@@ -35,8 +35,8 @@ class CoverageTest(unittest.TestCase):
             text = path.read_text("utf-8")
             if spelled.search(text) or client.search(text):
                 found.add(path.name)
-        # parsers.py and `add` have help texts; run.py says what `raftnet cluster` is for.
-        self.assertEqual(found, {"client/values/advice.py", "cli/parsers.py", "cli/run.py",
+        # `add` has a help text; run.py says what `raftnet cluster` is for.
+        self.assertEqual(found, {"client/values/advice.py", "cli/run.py",
                                  "cli/commands/cluster.py:@add"})
 
 

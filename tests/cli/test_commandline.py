@@ -255,6 +255,8 @@ class CommandLineTest(CommandLineCase):
 
     def test_commands_that_the_words_do_not_name_are_known(self):
         self.assertEqual(build_parser(["size"]).format_help(), build_parser().format_help())
+        self.assertEqual(build_parser(["size"]).format_full_help(),
+                         build_parser().format_full_help())
         for typed, name in (("enqeue", "enqueue"), ("szie", "size"), ("wach", "watch")):
             status, _, err = self.run_words(typed, "size")
             self.assertEqual(status, 2)
@@ -301,7 +303,7 @@ class CommandLineTest(CommandLineCase):
             "size()", "help", "help nonsense", "EOF")
         self.assertEqual(out, "0\n")
         self.assertEqual(err.count("mqclient:"), 7)
-        self.assertIn("enqueue, dequeue, peek", err)
+        self.assertIn("everyday commands:\n  enqueue ", err)
 
     def test_prompt_names_what_is_too_much(self):
         err = io.StringIO()

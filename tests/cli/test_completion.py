@@ -121,7 +121,8 @@ class OutOfTheCluster(CommandLineCase):
         for line, text, found in (
                 ("deq", "deq", ["dequeue "]), ("exi", "exi", ["exit "]),
                 ("help en", "en", ["enqueue "]), ("help comp", "comp", ["compat "]),
-            ("help kv g", "g", ["get "]),
+                ("help kv g", "g", ["get "]), ("help al", "al", ["all "]),
+                ("help clu", "clu", ["cluster "]), ("al", "al", []),
                 ("compl", "compl", []), ("size -q 'my qu", "qu", ["queue' "])):
             prompt._names = self.names
             self.assertEqual(prompt.completions(line, text), found)
@@ -134,18 +135,20 @@ class Helping(CommandLineCase):
         self.assertEqual(set(placed), set(parsers.commands_of(PARSER)) - UNLISTED)
         lines = self.run_in_process("help")[1].splitlines()
         self.assertLess(len(lines), 24)
-        for line in (*lines, *PARSER.format_help().splitlines()):
+        for line in (*lines, *PARSER.format_help().splitlines(),
+                     *PARSER.format_full_help().splitlines()):
             self.assertLessEqual(width(line), 79, line)
         with_summaries = self.run_in_process("help all")[1]
         for name in set(parsers.commands_of(parsers.build_prompt_parser())) - UNLISTED:
-            self.assertRegex(" ".join(lines), rf" {name}\b")
+            self.assertEqual(any(line.startswith(f"  {name} ") for line in lines),
+                             name in catalog.EVERYDAY, name)
             self.assertIn(placed[name][2], with_summaries)
 
     def test_did_you_mean(self):
         for words, text in (
                 (["enqeue", "x"], "'enqeue' is not a command; did you mean enqueue?"),
                 (["push", "x"], "did you mean enqueue?"), (["get", "a"], "did you mean kv get?"),
-                (["nonsense"], "'nonsense' is not a command; --help lists the commands"),
+                (["nonsense"], "is not a command; `python3 mqclient.py help` lists the commands"),
                 (["kv", "gte", "x"], "'gte' is not a subcommand of kv; did you mean get?"),
                 (["kv", "set", "a", "b"], "'set' is not a subcommand of kv; did you mean put?"),
                 (["kv", "rm", "a"], "did you mean delete?"), (["set", "a"], "mean kv put?"),
@@ -162,7 +165,7 @@ class Helping(CommandLineCase):
                 self.assertIn(text, err)
                 with contextlib.redirect_stderr(err := io.StringIO()):
                     told = self.run_in_process(" ".join(words))[1]
-                self.assertIn(text.replace("--help lists", "help lists"), told + err.getvalue())
+                self.assertIn(text.replace("python3 mqclient.py ", ""), told + err.getvalue())
         self.assertEqual(did_you_mean("zzz", ["size", "kv"]), "")
 
     def test_help_is_a_command(self):
@@ -171,7 +174,7 @@ class Helping(CommandLineCase):
                 wanted = completion.find_place(PARSER, topic).parser.format_help()
                 self.assertEqual(self.run_words("help", *topic), (0, wanted, ""))
         self.assertIn("accepted for compatibility", self.run_words("--json", "help", "words")[1])
-        self.assertIn("queues, size, describe", self.run_in_process("help help")[1])
+        self.assertIn("everyday commands:\n  enqueue ", self.run_in_process("help help")[1])
 
     def test_help_of_the_other_programs(self):
         for name, option in (("node", "--join"), ("cluster", "--no-web")):

@@ -117,7 +117,7 @@ class Commands(CommandLineCase):
 
     def test_help_compat_shows_them(self):
         first_screen = build_parser().format_help()
-        self.assertIn("help compat", first_screen)
+        self.assertIn("help compat", self.run_words("help", "all")[1])
         text = self.run_words("help", "compat")[1]
         for word in ("execute enqueue 1", 'queue("1") -> queue("2")', "remove_server_from_list",
                      "zatt import"):

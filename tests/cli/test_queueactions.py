@@ -196,7 +196,7 @@ class ActionsTest(unittest.TestCase):
         self.assertEqual(self.run_words("leases", *local)[0], 3)
 
     def test_every_command_explains_itself(self):
-        out = parsers.build_parser().format_help()
+        out = parsers.build_parser().format_full_help()
         for name in ("ack", "nack", "reject", "extend", "describe", "leases", "inspect",
                      "configure", "purge", "delete", "redrive", "execute", "kv", "watch"):
             with self.subTest(name):

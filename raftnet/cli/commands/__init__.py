@@ -21,7 +21,7 @@ Argument = Callable[[Any], object]      # adds itself to a parser, or to a group
 
 
 class Section(enum.Enum):
-    """A heading in the overview that --help prints."""
+    """A heading in the overview that `help all` prints."""
 
     MESSAGES = "messages"
     QUEUES = "queues"

@@ -1,10 +1,11 @@
-"""All commands by name, and their overview for --help and for `help` at the prompt.
+"""All commands by name, and their overviews for --help and for `help` at the prompt.
 
 A file of commands is imported only when it is needed, so that a short command starts quickly. That
 happens while the command line is parsed or the prompt opens, never while a command runs.
 """
 
 import importlib
+import itertools
 from collections.abc import Container
 from typing import TYPE_CHECKING
 
@@ -63,7 +64,12 @@ FILES = {
 }
 NAMES = tuple(name for names in FILES.values() for name in names)
 PARENTS = {name.split()[0] for name in NAMES if " " in name}
-_COLUMNS = 79
+# raftnet/__main__.py and mqclient.py start these before any parser is built.
+PROGRAMS = {"cluster": "run a cluster on this machine, with the dashboard",
+            "node": "run one node of a cluster",
+            "web": "serve the HTTP API and the dashboard"}
+EVERYDAY = (*PROGRAMS, "work", "enqueue", "dequeue", "queues", "inspect", "redrive", "schedule",
+            "kv", "why", "status", "backup", "help")
 
 
 def load(words: Container[str] | None = None) -> dict[str, Command]:
@@ -74,29 +80,28 @@ def load(words: Container[str] | None = None) -> dict[str, Command]:
             for command in importlib.import_module(f"{__package__}.{file}").COMMANDS}
 
 
-def _sections(names: Container[str]) -> list[tuple[str, list[tuple[str, str]]]]:
-    """Return each heading that has any of these commands, with their names and summaries."""
-    summaries = [(*each.summary, name) for name, each in load().items()
-                 if each.summary and name in names]
-    summaries.sort(key=lambda summary: summary[1])
-    found = [(f"{heading.value}:", [(name, text) for section, _, text, name in summaries
-                                    if section is heading]) for heading in Section]
-    return [(heading, rows) for heading, rows in found if rows]
+def _summaries(names: Container[str]) -> list[tuple[str, str, str]]:
+    """Return the heading, name and summary of each of these commands, in the overview's order."""
+    listed = [(*each.summary, name) for name, each in load().items() if each.summary]
+    listed.sort(key=lambda summary: (list(Section).index(summary[0]), summary[1]))
+    rows = [("servers", name, text) for name, text in PROGRAMS.items()]
+    rows += [(section.value, name, text) for section, _, text, name in listed]
+    return [row for row in rows if row[1] in names]
+
+
+def _table(rows: list[tuple[str, str, str]]) -> str:
+    width = max(len(name) for _, name, _ in rows)
+    return "\n\n".join(
+        "\n".join([f"{heading}:", *(f"  {name:{width}}  {text}" for _, name, text in group)])
+        for heading, group in itertools.groupby(rows, lambda row: row[0]))
 
 
 def overview(names: Container[str]) -> str:
     """Return these commands by section, each on a line with its summary."""
-    sections = _sections(names)
-    width = max(len(name) for _, rows in sections for name, _ in rows)
-    return "\n\n".join("\n".join([heading, *(f"  {name:{width}}  {text}" for name, text in rows)])
-                       for heading, rows in sections)
+    return _table(_summaries(names))
 
 
-def compact_overview(names: Container[str]) -> str:
-    """Return only the names of these commands, by section."""
-    import textwrap  # only help needs it
-    sections = _sections(names)
-    width = max(len(heading) for heading, _ in sections) + 2
-    return "\n".join(textwrap.fill(", ".join(name for name, _ in rows), _COLUMNS,
-                                   initial_indent=heading.ljust(width),
-                                   subsequent_indent=" " * width) for heading, rows in sections)
+def everyday_overview(names: Container[str]) -> str:
+    """Return the everyday commands among these, each on a line with its summary."""
+    texts = {name: text for _, name, text in _summaries(names)}
+    return _table([("everyday commands", name, texts[name]) for name in EVERYDAY if name in texts])

@@ -9,8 +9,7 @@ import os
 from collections.abc import Callable
 
 from raftnet import CLIENT_COMMAND, IS_CHECKOUT
-from raftnet.cli.commands import Commands, Section, argument
-from raftnet.cli.commands.helptopics import COMPAT, INSTALLED_PROGRAMS
+from raftnet.cli.commands import Commands, Section, argument, catalog, helptopics
 from raftnet.cli.editing import completion, typedline
 from raftnet.cli.exitstatus import DONE
 from raftnet.cli.nextcommand import PROGRAM
@@ -120,7 +119,7 @@ def answer(count: int, breaks: str, line: str,
     """Return the completions, without the part that the shell keeps before one of `breaks`."""
     typed = typedline.read(line)
     typed = typed._replace(words=typed.words[count:])
-    topics = (COMPAT,) if typed.words == ["help"] else ()
+    topics = helptopics.TOPICS if typed.words == ["help"] else catalog.PROGRAMS
     if typed.words[:1] == ["help"]:
         typed = typed._replace(words=typed.words[1:])
     parser = build_parser(typed.words, listed=True)
@@ -129,8 +128,7 @@ def answer(count: int, breaks: str, line: str,
     if names is not None:
         names.close()
     if not typed.words:
-        found += [f"{name} " for name in (*INSTALLED_PROGRAMS, *topics)
-                  if name.startswith(typed.written)]
+        found += [f"{name} " for name in topics if name.startswith(typed.written)]
     if not breaks:
         return found
     if typed.quote:         # bash adds a closing quote unless the text ends with one

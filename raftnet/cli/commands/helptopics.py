@@ -5,13 +5,13 @@ import os
 import sys
 
 import raftnet
-from raftnet.cli.commands import Commands, Section, argument
-from raftnet.cli.editing import completion
-from raftnet.input.quoting import shown
-from raftnet.input.suggestions import did_you_mean
+from raftnet.cli.commands import Commands, Section, argument, catalog
+from raftnet.cli.editing import completion, unknownwords
+from raftnet.cli.nextcommand import PROGRAM
 
 COMMANDS = Commands()
 COMPAT, ALL = "compat", "all"       # topics that are not commands
+TOPICS = (ALL, COMPAT, *catalog.PROGRAMS)       # all that no parser knows
 _COMPAT_ALIAS = "words"
 _COMPAT_TEXT = """\
 These spellings are accepted for compatibility:
@@ -27,39 +27,42 @@ To migrate from zatt, a replicated dictionary for Python:
 
   zatt import DIRECTORY            copy a zatt node's data into the cluster
 """
-PROGRAMS = ("cluster", "node", "web")
-INSTALLED_PROGRAMS = () if raftnet.IS_CHECKOUT else PROGRAMS
 _RUN_PROGRAM = ("import sys; sys.path.append(sys.argv.pop(1)); "
                 "from raftnet.__main__ import main; main()")
 
 COMMANDS.add(
     "help", (Section.SHELL, 2, "show the help for a command"),
-    "Show the help for a command, or list all commands.",
+    "Show the help for a command, or list the commands.",
     argument("topic", metavar="COMMAND", nargs="*", help="a command such as enqueue, kv put or "
-             "node, or compat for alternative spellings (default: list all commands)"),
+             "node; all for every command, the common options and the exit statuses; or compat "
+             "for alternative spellings (default: list the everyday commands)"),
     at_prompt=False)
 
 
-def explain(parser: argparse.ArgumentParser, topic: list[str]) -> str:
-    """Return the help of the command that `topic` names; raise ValueError if there is none."""
-    if topic in ([COMPAT], [_COMPAT_ALIAS]):
+def explain(parser: argparse.ArgumentParser, topic: list[str], at_prompt: bool = False) -> str:
+    """Return the help of the command that `topic` names; raise ValueError if there is none. The
+    caller answers `help all`."""
+    if topic[:1] in ([COMPAT], [_COMPAT_ALIAS]):
         return _COMPAT_TEXT
-    if topic == [ALL]:
-        return parser.format_help()
-    if topic and topic[0] in PROGRAMS:
+    if topic and topic[0] in catalog.PROGRAMS:
         return _program_help(topic[0])
     for place, word in enumerate(topic):
         commands = completion.subcommands(parser)
         if commands is None:        # the remaining words are arguments
             break
         if word not in commands and place:
-            raise ValueError(f"{shown(word)} is not a subcommand of {topic[place - 1]}" + (
-                did_you_mean(word, commands) or f"; choose from {', '.join(commands)}"))
+            raise ValueError(unknownwords.not_a_subcommand(topic[place - 1], word, commands))
         if word not in commands:
-            like = did_you_mean(word, [*commands, *PROGRAMS, COMPAT])
-            raise ValueError(f"{shown(word)} is not a command{like or '; help lists the commands'}")
+            names = [*(name for name in catalog.NAMES if " " not in name), *TOPICS]
+            raise ValueError(shell_only(word) if word in names
+                             else unknownwords.not_a_command(word, names, at_prompt))
         parser = commands[word]
     return parser.format_help().replace("usage:  ", "usage: ", 1)       # the prompt has no name
+
+
+def shell_only(name: str) -> str:
+    """Return the error for a command that the prompt does not have."""
+    return f"{name} does not work at the prompt; run it from your shell, as `{PROGRAM} {name}`"
 
 
 def _program_help(name: str) -> str:
