@@ -4,7 +4,8 @@
 
 Each example becomes a module in which its lines keep their numbers, so errors name the page and the
 line. An example inherits `client`, and the imports of the examples before it on its page.
-One that begins with a file name can be imported by the others. `typed_*.py` are checked too.
+One that begins with a file name can be imported by the others, and `# NAME.py, continued` is
+appended to that file. `typed_*.py` are checked too.
 """
 
 import ast
@@ -19,7 +20,7 @@ from tests.documents import blocks
 from tools.processes import ROOT
 
 # The only packages that may be missing. `shop` is the reader's Django project.
-THIRD_PARTY = ("boto3", "celery", "django", "fastapi", "httpx", "PIL", "shop")
+THIRD_PARTY = ("boto3", "celery", "django", "fastapi", "flask", "httpx", "PIL", "shop")
 _CONFIG = f"""\
 [mypy]
 mypy_path = {ROOT}
@@ -37,6 +38,10 @@ def modules_of(page: str) -> list[str]:
     found, imports = [], ["from raftnet.client import Client"]
     for block in blocks.read(page):
         if block.language != blocks.PYTHON:
+            continue
+        if name := re.match(r"(# \w+\.py), continued", block.text):
+            (place,) = (place for place, source in enumerate(found) if f"\n{name[1]}\n" in source)
+            found[place] += "\n" * (block.line - 1 - found[place].count("\n")) + block.text
             continue
         statements = ast.parse(block.text, page).body
         names = {node.id for each in statements for node in ast.walk(each)
