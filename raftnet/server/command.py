@@ -368,7 +368,7 @@ def _run(address: str, arguments: argparse.Namespace, foreign: Foreign | None,
     except MemoryError:
         _end(actions, 1, "out of memory; all acknowledged data is safe. To start the node again, "
              "keep its data directory and raise ulimit -v or the container's limit, not --memory. "
-             "Then purge the largest queues that `raftnet why` names (operations.md, Memory)")
+             "Then purge the largest queues that `raftnet why` names (limits.md, Memory)")
     except RaftnetError as error:
         if server is not None:
             with contextlib.suppress(StorageError):     # the first reason is told

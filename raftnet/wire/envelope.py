@@ -1,4 +1,4 @@
-"""The envelope in which a message from SQS keeps its attributes (docs/sqs.md, The envelope).
+"""The envelope in which a message from SQS keeps its attributes (web.md, The envelope).
 
 The attributes are stored in the form of which SQS takes its MD5 digest. Any client can enqueue
 any bytes, so a message that only looks like an envelope is an ordinary message, and `wrap` restores

@@ -11,7 +11,7 @@ MANUAL = "raftnet/docs"
 WALK = "raftnet/README.md"
 # Words that readers search for, and the page that has a section about each.
 TERMS = {"retry": "queues", "timeout": "python", "in flight": "queues", "at least once": "queues",
-         "idempotent": "queues", "lock": "python", "transaction": "keys", "quorum": "operations",
+         "idempotent": "queues", "lock": "keys", "transaction": "keys", "quorum": "operations",
          "tls": "security", "backup": "operations"}
 
 

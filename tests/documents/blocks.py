@@ -4,7 +4,7 @@
 |---|---|
 | `sh` | types in each line; what comes is not shown |
 | `console` | types in what follows `$`; the lines under it come |
-| `python` | runs it; `print(...)  # TEXT` prints TEXT |
+| `python` | runs it; `print(...)  # TEXT` prints TEXT; or saves it, if it begins `# NAME.py` |
 | `javascript` | runs it in node; `console.log(...)  // TEXT` prints TEXT |
 | `ini` | makes a unit of systemd of it, which `systemctl` starts then |
 | `text`, `yaml`, or none | reads it: a picture, or a file for another program |

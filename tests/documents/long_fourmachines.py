@@ -26,6 +26,11 @@ LIMIT_S = 60.0
 _SERVICE = re.compile(r"systemctl (enable --now|kill --signal KILL) (\S+)$")
 
 
+def with_the_pages_addresses(unit: str) -> str:
+    """Return a unit of operations.md, changed as the page says."""
+    return unit.replace("10.0.0.10:", "192.168.56.10:").replace("10.0.0.", "192.168.56.1")
+
+
 class Machines:
     """The page's, by name."""
 
@@ -75,8 +80,8 @@ class Machines:
 
     def _line(self, command: str, name: str) -> str:
         """Return the command with our addresses, and with the paths of that machine."""
-        return self.ours(command).replace("/etc/", f"{self._etc}/").replace(
-            "/var/lib/raftnet", os.path.join(self._folder, name))
+        return re.sub(r"/var/lib/raftnet(-web)?", os.path.join(self._folder, name),
+                      self.ours(command).replace("/etc/", f"{self._etc}/"))
 
     def _serve(self, verb: str, unit: str, name: str) -> None:
         if verb.startswith("kill"):
@@ -113,7 +118,8 @@ class FourMachines(unittest.TestCase):
     def test_the_page(self):
         found = blocks.read(PAGE)
         (vagrantfile,) = [block.text for block in found if block.language == "ruby"]
-        units = {system.unit_name(block.text): block.text for block in found
+        units = {system.unit_name(block.text): with_the_pages_addresses(block.text)
+                 for block in blocks.read("raftnet/docs/operations.md")
                  if block.language == blocks.UNIT}
         folder = self.enterContext(tempfile.TemporaryDirectory())
         network = self.enterContext(Network(4))

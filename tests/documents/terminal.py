@@ -19,6 +19,7 @@ import signal
 import subprocess
 import sys
 import tempfile
+from pathlib import Path
 
 import raftnet.cli.commandline
 import raftnet.server.command  # noqa: F401  # so that forks have them (tests/support/forks.py)
@@ -38,6 +39,8 @@ _FIRST_TERM = 2
 _CLUSTER = re.compile(r"(python3 tools/localcluster\.py|raftnet cluster)(?: (restart))?")
 _NODE = re.compile(r"(python3 node\.py|raftnet node) ")
 _WEB = re.compile(r"(python3 tools/dashboard\.py|raftnet web) ")
+_POOL = re.compile(r"raftnet work .* &")
+_FILE = re.compile(r"# (\w+\.py)\n")
 _WEB_PLACE = f"{HOST}:8080"     # of a local cluster
 _SERVICE = re.compile(r"systemctl (enable --now|stop|restart) (raftnet\S+)")
 _PROCESS = re.compile(r"\bPID\b.*# the process of (\S+)")
@@ -126,7 +129,9 @@ class Terminal(contextlib.ExitStack):
 
     def read(self, block: Block) -> None:
         """Do what it says; raises DocumentError where something else comes."""
-        if block.language in (blocks.PYTHON, blocks.SCRIPT):
+        if block.language == blocks.PYTHON and (name := _FILE.match(block.text)):
+            Path(self.folder, name[1]).write_text(self._addresses.ours(block.text), "utf-8")
+        elif block.language in (blocks.PYTHON, blocks.SCRIPT):
             run = self.run_python if block.language == blocks.PYTHON else self._run_script
             came, shown = run(block.text), blocks.printed(block)
             if shown is not None and not blocks.comes(came, shown):
@@ -145,9 +150,15 @@ class Terminal(contextlib.ExitStack):
         elif _NODE.match(step.command) or _WEB.match(step.command) or cluster and not cluster[2]:
             running = self._run_on(step.command, step.shown, self._environment)
             status, came = running.process.poll() or 0, running.text
+        elif _POOL.match(step.command):
+            self._begin()
+            self._start(self._words(step.command), self._environment)
+            status, came = 0, ""
         else:
             status, came = self._run(step.command)
         came = self._addresses.theirs(_PROGRESS.sub("", came))
+        if "mqclient.py" not in step.command:       # an installed raftnet signs with that name
+            came = re.sub(r"(?m)^mqclient: ", "raftnet: ", came)
         self._shown += came
         if status != step.status:
             raise DocumentError(f"{where}\n$ {step.command}\nexit status {status}:\n{came}")

@@ -30,7 +30,7 @@ WAIT_S = 60.0
 class Units(unittest.TestCase):
     def test_systemd_never_gives_up(self):
         """It does after five starts within 10 s."""
-        self.assertGreaterEqual(len(UNITS), 5)
+        self.assertEqual(len(UNITS), 3)      # a node, the web process and a pool
         for name, unit in UNITS.items():
             with self.subTest(name):
                 self.assertGreater(5 * float(unit.get("RestartSec", 0.1)), 10)

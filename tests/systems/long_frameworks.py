@@ -1,4 +1,4 @@
-"""The Django and httpx examples of workers.md, with the real libraries, which .ci/run installs.
+"""The Django and httpx examples of the manual, with the real libraries, which .ci/run installs.
 
     python -m tests.systems.long_frameworks
 """
@@ -39,7 +39,8 @@ def note():
 
 def example(path):
     """Return the block of the manual whose first line names this file."""
-    (text,) = (block.text for block in blocks.read("raftnet/docs/workers.md")
+    (text,) = (block.text for page in ("workers", "django")
+               for block in blocks.read(f"raftnet/docs/{page}.md")
                if re.match(rf"# {re.escape(path)}[:\n]", block.text))
     return text
 

@@ -291,7 +291,8 @@ class ManualTest(long_frameworks.ProjectCase):
         del self.variables["DJANGO_SETTINGS_MODULE"]
         self.python("-m", "django", "startproject", "project", ".")
         self.write("shop/__init__.py", "")
-        page = list(blocks.read("raftnet/docs/django.md"))
+        page = [block for block in blocks.read("raftnet/docs/django.md")
+                if block.heading != "Without django.tasks"]     # long_frameworks.py runs those
         for block in page:
             if block.language == blocks.PYTHON:
                 path = self.folder / block.text.split()[1]

@@ -50,7 +50,7 @@ class Conversation(unittest.TestCase):
         follower = next(each for each in self.cluster.addresses if each != leader)
         self.here = {LEADER: leader, FOLLOWER: follower}
         self.folder = tempfile.mkdtemp(dir=self.cluster.directory)
-        for name in ("mqclient.py", "raftnet", "tools"):
+        for name in ("raftnet", "tools"):
             os.symlink(ROOT / name, os.path.join(self.folder, name))
         bytecode.share(self.folder, ROOT)
         os.symlink(sys.executable, os.path.join(self.folder, "python3"))
@@ -85,8 +85,8 @@ class Conversation(unittest.TestCase):
         self.assertEqual(self.type_in(to_follower, dequeue), self.refusal(refused).hex() + "\n")
         for _ in range(2):      # steps 3 and 4
             self.assertEqual(self.type_in(to_leader, dequeue), data_of(dequeued).hex() + "\n")
-        ((size, left),) = re.findall(r"`(python3 mqclient\.py size[^`]*)`\s+prints\s+(\d+)\.", text)
-        self.assertEqual(self.type_in(size), f"{left}\n")
+        ((size, left),) = re.findall(r"`(raftnet size[^`]*)`\s+prints\s+(\d+)\.", text)
+        self.assertEqual(self.type_in(f"python3 -m {size}"), f"{left}\n")
 
     def refusal(self, block: str) -> bytes:
         """The printed one, with the address of this cluster's leader."""

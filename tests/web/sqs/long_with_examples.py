@@ -34,7 +34,7 @@ class Examples(unittest.TestCase):
         others = {name: value for name, value in os.environ.items() if not name.startswith("AWS_")}
         with mock.patch.dict(os.environ, others | ISOLATION, clear=True), Terminal() as terminal:
             Path(terminal.folder, modules.name).symlink_to(modules)
-            terminal.read(blocks.read("README.md")[0])
+            terminal.take(Step("raftnet cluster", None), PAGE)
             terminal.read(variables)
             python, script = examples
             # In a process of its own, which has the page's variables.

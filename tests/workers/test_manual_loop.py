@@ -1,4 +1,4 @@
-"""README's first worker, when a job raises an exception."""
+"""The manual's consumer loop, when a job raises an exception."""
 
 import os
 import re
@@ -12,13 +12,13 @@ from tests.documents import blocks
 from tools.processes import ROOT
 
 
-class FirstWorkerTest(unittest.TestCase):
+class ConsumerLoopTest(unittest.TestCase):
     def test_it_keeps_running_and_the_job_is_kept(self):
         cluster = FakeCluster()
         self.addCleanup(cluster.close)
         address = cluster.node().address
-        program = next(block.text for block in blocks.read("README.md")
-                       if block.language == blocks.PYTHON)
+        program = next(block.text for block in blocks.read("raftnet/docs/python.md")
+                       if block.heading == "Consumer loops")
         with Client(address) as client:
             client.queue("jobs").configure(delivery_limit=1)
             client.queue("jobs").enqueue(b"\xff")       # printing it raises UnicodeEncodeError

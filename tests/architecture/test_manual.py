@@ -1,0 +1,74 @@
+"""The pages for users stay short, and README's table leads to them."""
+
+import glob
+import os
+import re
+import unittest
+
+from tests.architecture.test_documents import MANUAL, ROOT, read
+
+PAGES = sorted(glob.glob(f"{MANUAL}/*.md", root_dir=ROOT))
+DEMONSTRATION, SPEED = f"{MANUAL}/demonstration.md", f"{MANUAL}/speed.md"
+GUIDES = [page for page in PAGES if page not in (DEMONSTRATION, SPEED)]
+# The text of a link in README's table, and words of the answer in the section that it leads to.
+QUESTIONS = {
+    "How do I test a task?": "app.testing()",
+    "Which attempt is this?": "current().attempt",
+    "Why is my job not running?": "has no consumer",
+    "What happens when memory is full?": "the error FULL",
+    "deploy": "systemctl enable",
+    "upgrade": "raftnet ready",
+    "back up": "raftnet backup",
+    "What do I do when a shard is lost?": "--accept-loss",
+}
+
+
+def sections(page):
+    """Return the text below each heading of the first two levels, by the heading's anchor."""
+    parts = re.split(r"(?m)^## (.+)$", read(page))
+    return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-"): text
+            for heading, text in zip(["", *parts[1::2]], parts[::2])}
+
+
+def places(pattern, pages):
+    """Return the sections of these pages that match."""
+    return {(os.path.basename(page), heading) for page in pages
+            for heading, text in sections(page).items() if re.search(pattern, text)}
+
+
+class ManualTest(unittest.TestCase):
+    def test_it_has_at_most_36000_words(self):
+        self.assertLessEqual(sum(len(read(page).split()) for page in GUIDES), 36_000)
+
+    def test_each_page_is_in_its_table(self):
+        table, index = sections("README.md")["manual"], read(f"{MANUAL}/internals/README.md")
+        self.assertEqual([page for page in PAGES if f"]({page})" not in table], [])
+        internals = set(os.listdir(os.path.join(ROOT, MANUAL, "internals"))) - {"README.md"}
+        self.assertEqual([name for name in internals if f"]({name})" not in index], [])
+
+    def test_the_table_leads_to_each_answer_in_one_step(self):
+        links = dict(re.findall(r"\[([^]]+)\]\(([^)]+)\)", sections("README.md")["manual"]))
+        for question, answer in QUESTIONS.items():
+            with self.subTest(question):
+                page, _, heading = links[question].partition("#")
+                self.assertIn(answer, sections(page)[heading])
+
+    def test_commands_work_in_an_installation(self):
+        pages = ["README.md", "protocol.md", *glob.glob(f"{MANUAL}/**/*.md", root_dir=ROOT,
+                                                        recursive=True)]
+        pages.remove(DEMONSTRATION)
+        self.assertEqual(places(r"python3\s+\S*mqclient\.py", pages),
+                         {("README.md", "quick-start")})
+
+    def test_state_versions_are_only_under_upgrade(self):
+        self.assertEqual(places(r"(?i)state[\s_]version|of\sthe\sreplicated\sstate",
+                                ["README.md", *PAGES]), {("operations.md", "upgrade")})
+
+    def test_no_table_cell_holds_a_paragraph(self):
+        cells = [cell for page in ("README.md", *GUIDES) for line in read(page).splitlines()
+                 if line.startswith("|") for cell in line.split(" | ")]
+        self.assertEqual([cell for cell in cells if len(cell.split()) > 30], [])
+
+
+if __name__ == "__main__":
+    unittest.main()
