@@ -5,7 +5,7 @@ import functools
 
 from raftnet import CLIENT_COMMAND, CLIENT_NAME, IS_CHECKOUT, VERSION
 from raftnet.cli import arguments as kinds
-from raftnet.cli.commands import catalog
+from raftnet.cli.commands import PROGRAMS, catalog
 from raftnet.cli.display import helpformat
 from raftnet.cli.editing import completion, typos, unknownwords
 from raftnet.cli.exitstatus import WRONG_ARGUMENTS
@@ -67,7 +67,7 @@ class CommandParser(RepeatWarningParser):
         """Return the text of `help all`. It is built only now, because it loads every command."""
         self.description = "\n\n".join([
             f"{_INTRODUCTION}\n`{PROGRAM} help COMMAND` explains one command.",
-            catalog.overview([*catalog.PROGRAMS, *commands_of(self)]), _COMPATIBILITY])
+            catalog.overview([*PROGRAMS, *commands_of(self)]), _COMPATIBILITY])
         return super().format_help()
 
     def warn(self, text: str) -> None:
@@ -126,12 +126,12 @@ class CommandParser(RepeatWarningParser):
         """Whether it is one of the choices; argparse lists all of them, however many."""
         if action.choices is None or value in action.choices:
             return
-        if action.metavar == "COMMAND" and value in catalog.PROGRAMS:
+        if action.metavar == "COMMAND" and value in PROGRAMS:
             raise argparse.ArgumentError(None, f"{value} has options of its own, which must follow "
                                          f"its name: run `{PROGRAM} {value} [OPTION...]`")
         if action.metavar == "COMMAND":
             raise argparse.ArgumentError(None, unknownwords.not_a_command(
-                str(value), [*action.choices, *catalog.PROGRAMS], at_prompt=not self.prog))
+                str(value), [*action.choices, *PROGRAMS], at_prompt=not self.prog))
         if isinstance(action, argparse._SubParsersAction):
             raise argparse.ArgumentError(None, unknownwords.not_a_subcommand(
                 self.prog.split()[-1], str(value), action.choices))

@@ -12,7 +12,7 @@ import textwrap
 import threading
 
 from raftnet.cli import arguments as kinds, parsers, run
-from raftnet.cli.commands import catalog, helptopics
+from raftnet.cli.commands import PROGRAMS, catalog, helptopics
 from raftnet.cli.editing import completion, typedline, typos, unknownwords
 from raftnet.cli.editing.notation import split_line, without_execute
 from raftnet.cli.exitstatus import DONE
@@ -51,6 +51,8 @@ class Prompt(cmd.Cmd):
         self._output = output
         self._parser = parsers.build_prompt_parser()
         self._commands = parsers.commands_of(self._parser)
+        self._in_shell_only = [name for name in (*catalog.NAMES, *PROGRAMS)
+                               if " " not in name and name not in self._commands]
         self._names: completion.Names | None = None
         self._found: list[str] = []     # by the newest Tab
         self._status: NodeStatus | None = None      # of the node that answered first
@@ -148,10 +150,9 @@ class Prompt(cmd.Cmd):
     def _parse(self, words: list[str]) -> argparse.Namespace | None:
         """None where it was said what is wrong."""
         if words[0] not in self._commands and not words[0].startswith("--sec"):
-            names = [*(name for name in catalog.NAMES if " " not in name), *catalog.PROGRAMS]
-            self._output.say(
-                helptopics.shell_only(words[0]) if words[0] in names else
-                unknownwords.not_a_command(words[0], [*names, "exit", "quit"], at_prompt=True))
+            names = [*self._commands, *self._in_shell_only, "exit", "quit"]
+            self._output.say(helptopics.shell_only(words[0]) if words[0] in self._in_shell_only
+                             else unknownwords.not_a_command(words[0], names, at_prompt=True))
             return None
         try:
             arguments = self._parser.parse_args(kinds.mark_literals(words))
@@ -173,7 +174,7 @@ class Prompt(cmd.Cmd):
             self.stdout.write(f"{catalog.overview(self._commands)}\n")
             return
         try:
-            self.stdout.write(helptopics.explain(self._parser, names, at_prompt=True))
+            self.stdout.write(helptopics.explain(self._parser, names, self._in_shell_only))
         except ValueError as error:
             self._output.say(str(error))
 

@@ -9,7 +9,7 @@ import sys
 import tempfile
 import unittest
 
-from raftnet.cli.commands import catalog
+from raftnet.cli.commands import PROGRAMS
 from tests.cli.commandlines import ROOT
 
 OF_A_CHECKOUT = re.compile(r"mqclient\.py|node\.py|tools/\w+\.py")
@@ -17,11 +17,11 @@ OF_A_CHECKOUT = re.compile(r"mqclient\.py|node\.py|tools/\w+\.py")
 EVERYTHING = """
 import contextlib, sys
 from raftnet.__main__ import main
-from raftnet.cli.commands import catalog
+from raftnet.cli.commands import PROGRAMS, catalog
 from raftnet.client.values import advice
 for line in ("--help", "help all", "help compat", "nonsense", "version", "--json web",
              "lock name", "completion bash", "completion zsh",
-             *(f"{name} --help" for name in (*catalog.NAMES, *catalog.PROGRAMS))):
+             *(f"{name} --help" for name in (*catalog.NAMES, *PROGRAMS))):
     sys.argv[1:] = line.split()
     with contextlib.suppress(SystemExit):
         main()
@@ -40,7 +40,7 @@ def output(*words, cwd=ROOT):
 class Checkout(unittest.TestCase):
     def test_mqclient_runs_the_other_programs(self):
         options = {"cluster": "--no-web", "node": "--join", "web": "--listen"}
-        self.assertEqual(list(options), list(catalog.PROGRAMS))
+        self.assertEqual(list(options), list(PROGRAMS))
         for name, option in options.items():
             with self.subTest(name):
                 self.assertIn(option, output("mqclient.py", name, "--help"))

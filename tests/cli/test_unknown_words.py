@@ -5,7 +5,7 @@ import io
 import unittest
 
 from raftnet.cli import parsers
-from raftnet.cli.commands import catalog, helptopics
+from raftnet.cli.commands import PROGRAMS, catalog, helptopics
 from raftnet.cli.editing import completion
 from raftnet.cli.editing.unknownwords import OTHER_WORDS, not_a_command
 from raftnet.cli.nextcommand import PROGRAM
@@ -13,7 +13,7 @@ from raftnet.input.suggestions import did_you_mean, likely_names, plain_word
 from tests.cli.commandlines import CommandLineCase
 
 PARSER = parsers.build_parser()
-COMMANDS = [*parsers.commands_of(PARSER), *catalog.PROGRAMS]
+COMMANDS = [*parsers.commands_of(PARSER), *PROGRAMS]
 KNOWN = {
     "dashboard": "web", "flower": "web", "serve": "cluster, node or web", "worker": "work",
     "start": "cluster or node", "retry": "redrive or promote", "requeue": "redrive or nack",
@@ -73,7 +73,7 @@ class UnknownWords(CommandLineCase):
                     self.assertIn("; choose from ", error)
 
     def test_a_program_after_options_or_at_the_prompt_says_what_to_run(self):
-        for name in catalog.PROGRAMS:
+        for name in PROGRAMS:
             self.assertIn(f"run `{PROGRAM} {name} [OPTION...]`",
                           self.run_words("-s", "127.0.0.1:5001", name)[2])
             self.assertIn(f"run it from your shell, as `{PROGRAM} {name}`",
@@ -87,7 +87,7 @@ class Table(unittest.TestCase):
             for command in table.keys() - {"shards without a subcommand", "watch key"}:
                 with self.subTest(parent=parent, command=command):
                     words = [*parent.split(), *command.removeprefix(PROGRAM).split()]
-                    if words[0] in catalog.PROGRAMS:
+                    if words[0] in PROGRAMS:
                         if words[1:]:
                             self.assertIn(words[1], helptopics.explain(PARSER, words))
                         continue
@@ -102,7 +102,7 @@ class Table(unittest.TestCase):
             names = completion.subcommands(completion.find_place(PARSER, parent.split()).parser)
             for word in " ".join(table.values()).split():
                 self.assertEqual(plain_word(word), word)
-                self.assertNotIn(word, [*names, *catalog.PROGRAMS])
+                self.assertNotIn(word, [*names, *PROGRAMS])
 
 
 class Typos(unittest.TestCase):

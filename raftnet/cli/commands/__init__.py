@@ -19,6 +19,11 @@ from raftnet.client.client import Client
 Action = Callable[[Client, argparse.Namespace, Output], int]
 Argument = Callable[[Any], object]      # adds itself to a parser, or to a group of options
 
+# raftnet/__main__.py and mqclient.py start these before any parser is built.
+PROGRAMS = {"cluster": "run a cluster on this machine, with the dashboard",
+            "node": "run one node of a cluster",
+            "web": "serve the HTTP API and the dashboard"}
+
 
 class Section(enum.Enum):
     """A heading in the overview that `help all` prints."""

@@ -9,7 +9,7 @@ import itertools
 from collections.abc import Container
 from typing import TYPE_CHECKING
 
-from raftnet.cli.commands import Command, Section
+from raftnet.cli.commands import PROGRAMS, Command, Section
 
 if TYPE_CHECKING:       # for the check of import cycles, and for tools like PyInstaller
     from raftnet.cli.commands import (  # noqa: F401
@@ -64,10 +64,6 @@ FILES = {
 }
 NAMES = tuple(name for names in FILES.values() for name in names)
 PARENTS = {name.split()[0] for name in NAMES if " " in name}
-# raftnet/__main__.py and mqclient.py start these before any parser is built.
-PROGRAMS = {"cluster": "run a cluster on this machine, with the dashboard",
-            "node": "run one node of a cluster",
-            "web": "serve the HTTP API and the dashboard"}
 EVERYDAY = (*PROGRAMS, "work", "enqueue", "dequeue", "queues", "inspect", "redrive", "schedule",
             "kv", "why", "status", "backup", "help")
 

@@ -9,7 +9,7 @@ import os
 from collections.abc import Callable
 
 from raftnet import CLIENT_COMMAND, IS_CHECKOUT
-from raftnet.cli.commands import Commands, Section, argument, catalog, helptopics
+from raftnet.cli.commands import PROGRAMS, Commands, Section, argument, helptopics
 from raftnet.cli.editing import completion, typedline
 from raftnet.cli.exitstatus import DONE
 from raftnet.cli.nextcommand import PROGRAM
@@ -119,7 +119,7 @@ def answer(count: int, breaks: str, line: str,
     """Return the completions, without the part that the shell keeps before one of `breaks`."""
     typed = typedline.read(line)
     typed = typed._replace(words=typed.words[count:])
-    topics = helptopics.TOPICS if typed.words == ["help"] else catalog.PROGRAMS
+    topics = helptopics.TOPICS if typed.words == ["help"] else PROGRAMS
     if typed.words[:1] == ["help"]:
         typed = typed._replace(words=typed.words[1:])
     parser = build_parser(typed.words, listed=True)

@@ -3,15 +3,16 @@
 import argparse
 import os
 import sys
+from collections.abc import Collection
 
 import raftnet
-from raftnet.cli.commands import Commands, Section, argument, catalog
+from raftnet.cli.commands import PROGRAMS, Commands, Section, argument
 from raftnet.cli.editing import completion, unknownwords
 from raftnet.cli.nextcommand import PROGRAM
 
 COMMANDS = Commands()
 COMPAT, ALL = "compat", "all"       # topics that are not commands
-TOPICS = (ALL, COMPAT, *catalog.PROGRAMS)       # all that no parser knows
+TOPICS = (ALL, COMPAT, *PROGRAMS)       # all that no parser knows
 _COMPAT_ALIAS = "words"
 _COMPAT_TEXT = """\
 These spellings are accepted for compatibility:
@@ -39,12 +40,13 @@ COMMANDS.add(
     at_prompt=False)
 
 
-def explain(parser: argparse.ArgumentParser, topic: list[str], at_prompt: bool = False) -> str:
+def explain(parser: argparse.ArgumentParser, topic: list[str],
+            in_shell_only: Collection[str] = ()) -> str:
     """Return the help of the command that `topic` names; raise ValueError if there is none. The
-    caller answers `help all`."""
+    caller answers `help all`. The prompt passes the commands that it lacks as `in_shell_only`."""
     if topic[:1] in ([COMPAT], [_COMPAT_ALIAS]):
         return _COMPAT_TEXT
-    if topic and topic[0] in catalog.PROGRAMS:
+    if topic and topic[0] in PROGRAMS:
         return _program_help(topic[0])
     for place, word in enumerate(topic):
         commands = completion.subcommands(parser)
@@ -52,10 +54,11 @@ def explain(parser: argparse.ArgumentParser, topic: list[str], at_prompt: bool =
             break
         if word not in commands and place:
             raise ValueError(unknownwords.not_a_subcommand(topic[place - 1], word, commands))
+        if word in in_shell_only and not place:
+            raise ValueError(shell_only(word))
         if word not in commands:
-            names = [*(name for name in catalog.NAMES if " " not in name), *TOPICS]
-            raise ValueError(shell_only(word) if word in names
-                             else unknownwords.not_a_command(word, names, at_prompt))
+            raise ValueError(unknownwords.not_a_command(
+                word, [*commands, *in_shell_only, *TOPICS], at_prompt=bool(in_shell_only)))
         parser = commands[word]
     return parser.format_help().replace("usage:  ", "usage: ", 1)       # the prompt has no name
 
