@@ -14,7 +14,7 @@ GUIDES = [page for page in PAGES if page not in (DEMONSTRATION, SPEED)]
 QUESTIONS = {
     "How do I test a task?": "app.testing()",
     "Which attempt is this?": "current().attempt",
-    "Why is my job not running?": "has no consumer",
+    "Why is my job not running?": "no worker serves this queue",
     "What happens when memory is full?": "the error FULL",
     "deploy": "systemctl enable",
     "upgrade": "raftnet ready",
