@@ -7,7 +7,7 @@ All code, commands and labels come from the page. The paragraph before a block s
 | in the paragraph | action |
 |---|---|
 | "terminal N" | the block belongs to the last terminal that is named |
-| "press Ctrl-C" | interrupt that terminal's command first |
+| "Press Ctrl-C in terminals N, ..." | interrupt their commands first |
 | "Create `FILE`", "Append this to `FILE`" | write the block to that file |
 | a URL in angle brackets | open it, and click each label in bold |
 
@@ -58,11 +58,7 @@ class Reader(contextlib.ExitStack):
         self._addresses = Addresses()
         self._variables = {name: value for name, value in os.environ.items()
                            if not name.startswith(("PYTHON", "RAFTNET_", "FLASK_"))}
-        port = free_row_of_ports()
-        nodes = [f"{HOST}:{port + place}" for place in range(len(DEFAULTS))]
-        self._addresses.know(DEFAULTS, nodes)
-        self._variables |= {"RAFTNET_SERVERS": ",".join(nodes), "no_proxy": HOST,
-                            "XDG_DATA_HOME": str(self._outside)}
+        self._variables |= {"no_proxy": HOST, "XDG_DATA_HOME": str(self._outside)}
 
     def terminal(self, number: int) -> Shell:
         """Return this terminal, and open it if it is new."""
@@ -84,8 +80,9 @@ class Reader(contextlib.ExitStack):
         number = int(re.findall(r"[Tt]erminal (\d)", paragraph)[-1])
         if url := re.search(r"<(http.+?)>", paragraph):
             self._click(url[1], re.findall(r"\*\*(.+?)\*\*", paragraph))
-        if "press Ctrl-C" in paragraph:
-            self.interrupt(number)
+        if found := re.search(r"Press Ctrl-C in terminals (.+?)\.", paragraph):
+            for each in re.findall(r"\d", found[1]):
+                self.interrupt(int(each))
         if block.language == "text":
             self.see(number, block.text)
         else:
@@ -118,6 +115,10 @@ class Reader(contextlib.ExitStack):
     def _ours(self, command: str) -> str:
         """Return the command with our ports, and with its placeholders filled in."""
         if command == "raftnet cluster":
+            port = free_row_of_ports()
+            nodes = [f"{HOST}:{port + place}" for place in range(len(DEFAULTS))]
+            self._addresses.know(DEFAULTS, nodes)
+            self._variables["RAFTNET_SERVERS"] = ",".join(nodes)    # for the other terminals
             command += " --port 5001 --web-port 8080"
         if command.startswith("pip install"):
             words = self._pins | {"/path/to/raftnet": self._build_wheel()}
@@ -125,8 +126,8 @@ class Reader(contextlib.ExitStack):
         if "POOL" in command:
             pool = re.findall(r"the pool with pid (\d+)", self.terminal(2).text)[0]
             return command.replace("POOL", pool).replace("LEADER", self._leader())
-        return re.sub(r"(?<=port )\d+", lambda port: self._addresses.of(
-            f"{HOST}:{port[0]}").partition(":")[2], self._addresses.ours(command))
+        return re.sub(r"(?<=port )\d+", lambda found: self._addresses.of(
+            f"{HOST}:{found[0]}").partition(":")[2], self._addresses.ours(command))
 
     def _build_wheel(self) -> str:
         """Build it in a copy, because another check may be building in the checkout."""

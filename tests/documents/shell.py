@@ -25,7 +25,7 @@ class Shell:
         self._screen, theirs = pty.openpty()
         modes = termios.tcgetattr(theirs)
         modes[1] &= ~termios.ONLCR
-        modes[3] &= ~termios.ECHO
+        modes[3] = modes[3] & ~termios.ECHO | termios.NOFLSH    # Ctrl-C discards no output
         termios.tcsetattr(theirs, termios.TCSANOW, modes)
         self._bash = subprocess.Popen(
             # A check in the background inherits an ignored SIGINT.
