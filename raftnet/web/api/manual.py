@@ -6,10 +6,10 @@
 import re
 from collections.abc import Iterable, Iterator
 
-from raftnet.web.api.routes import IDEMPOTENCY_KEY, Answer, Route
+from raftnet.web.api.routes import IDEMPOTENCY_KEY, Route
 from raftnet.web.api.table import ROUTES
 
-_ROUTES = "| route | description | parameters | responses |\n|---|---|---|---|\n"
+_ROUTES = "| route | description | parameters |\n|---|---|---|\n"
 _PARAMETERS = "| parameter | routes | meaning |\n|---|---|---|\n"
 
 
@@ -29,9 +29,7 @@ def _route(route: Route) -> str:
     wanted = [f"`{name}`" for name in (
         *(parameter.name for parameter in route.parameters),
         *(header for header in route.headers if header != IDEMPOTENCY_KEY))]
-    answers = "; ".join(f"{status} {answer.text if isinstance(answer, Answer) else answer}"
-                        for status, answer in sorted(route.answers.items()))
-    return f"| `{route.method} {_path(route)}` | {route.text} | {', '.join(wanted)} | {answers} |\n"
+    return f"| `{route.method} {_path(route)}` | {route.text} | {', '.join(wanted)} |\n"
 
 
 def _parameters(routes: tuple[Route, ...]) -> Iterator[str]:

@@ -56,8 +56,8 @@ class DocumentTest(unittest.TestCase):
         routes = [Route(method, "/a/{key*}", answer, "does", {200: "x"}, (
             Parameter("wait", str, "so long"),), ("If-Match",)) for method in ("GET", "PUT")]
         self.assertEqual(manual.tables(routes).splitlines()[2:], [
-            "| `GET /a/KEY` | does | `wait`, `If-Match` | 200 x |",
-            "| `PUT /a/KEY` | does | `wait`, `If-Match` | 200 x |", "",
+            "| `GET /a/KEY` | does | `wait`, `If-Match` |",
+            "| `PUT /a/KEY` | does | `wait`, `If-Match` |", "",
             "| parameter | routes | meaning |", "|---|---|---|",
             "| `wait` | `GET /a/KEY`, `PUT /a/KEY` | so long |"])
 
