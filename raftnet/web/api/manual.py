@@ -1,23 +1,20 @@
-"""The tables of raftnet/docs/http.md, out of the table of routes:
+"""The table of raftnet/docs/http.md, out of the table of routes:
 
-    python3 -m raftnet.web.api.manual       prints them; a test compares
+    python3 -m raftnet.web.api.manual       prints it; a test compares
 """
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 
 from raftnet.web.api.routes import IDEMPOTENCY_KEY, Route
 from raftnet.web.api.table import ROUTES
 
-_ROUTES = "| route | description | parameters |\n|---|---|---|\n"
-_PARAMETERS = "| parameter | routes | meaning |\n|---|---|---|\n"
+_HEAD = "| route | description | parameters |\n|---|---|---|\n"
 
 
-def tables(routes: Iterable[Route]) -> str:
-    """Routes, and behind an empty line what their parameters mean."""
-    routes = tuple(routes)
-    return _ROUTES + "".join(map(_route, routes)) + "\n" + _PARAMETERS + "".join(
-        _parameters(routes))
+def table(routes: Iterable[Route]) -> str:
+    """Return a Markdown table with a row for each route."""
+    return _HEAD + "".join(map(_route, routes))
 
 
 def _path(route: Route) -> str:
@@ -32,16 +29,5 @@ def _route(route: Route) -> str:
     return f"| `{route.method} {_path(route)}` | {route.text} | {', '.join(wanted)} |\n"
 
 
-def _parameters(routes: tuple[Route, ...]) -> Iterator[str]:
-    """A row for each meaning."""
-    found: dict[tuple[str, str], list[str]] = {}
-    for route in routes:
-        for parameter in route.parameters:
-            found.setdefault((parameter.name, parameter.text), []).append(
-                f"`{route.method} {_path(route)}`")
-    for (name, text), its in found.items():
-        yield f"| `{name}` | {', '.join(its)} | {text} |\n"
-
-
 if __name__ == "__main__":
-    print(tables(ROUTES), end="")
+    print(table(ROUTES), end="")

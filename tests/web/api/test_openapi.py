@@ -45,21 +45,19 @@ class DocumentTest(unittest.TestCase):
         answers = openapi.document(ROUTES)["paths"]["/healthz"]["get"]["responses"]
         self.assertEqual(set(answers["503"]["content"]), {"text/plain", "application/problem+json"})
 
-    def test_the_manual_has_the_same_tables(self) -> None:
+    def test_the_manual_has_the_same_table(self) -> None:
         with open(os.path.join(ROOT, "raftnet/docs/http.md"), encoding="utf-8") as file:
             page = file.read()
-        self.assertTrue(page.endswith("\n\n" + manual.tables(ROUTES)),
+        self.assertTrue(page.endswith("\n\n" + manual.table(ROUTES)),
                         "python3 -m raftnet.web.api.manual prints the end of http.md")
 
     def test_a_table(self) -> None:
         async def answer(_: object) -> None: ...
         routes = [Route(method, "/a/{key*}", answer, "does", {200: "x"}, (
             Parameter("wait", str, "so long"),), ("If-Match",)) for method in ("GET", "PUT")]
-        self.assertEqual(manual.tables(routes).splitlines()[2:], [
+        self.assertEqual(manual.table(routes).splitlines()[2:], [
             "| `GET /a/KEY` | does | `wait`, `If-Match` |",
-            "| `PUT /a/KEY` | does | `wait`, `If-Match` |", "",
-            "| parameter | routes | meaning |", "|---|---|---|",
-            "| `wait` | `GET /a/KEY`, `PUT /a/KEY` | so long |"])
+            "| `PUT /a/KEY` | does | `wait`, `If-Match` |"])
 
 
 if __name__ == "__main__":
