@@ -5,7 +5,7 @@ import os
 import re
 import unittest
 
-from tests.architecture.test_documents import MANUAL, ROOT, read
+from tests.architecture.test_documents import MANUAL, ROOT, anchor, read
 
 PAGES = sorted(glob.glob(f"{MANUAL}/*.md", root_dir=ROOT))
 DEMONSTRATION, SPEED = f"{MANUAL}/demonstration.md", f"{MANUAL}/speed.md"
@@ -26,8 +26,7 @@ QUESTIONS = {
 def sections(page):
     """Return the text below each heading of the first two levels, by the heading's anchor."""
     parts = re.split(r"(?m)^## (.+)$", read(page))
-    return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-"): text
-            for heading, text in zip(["", *parts[1::2]], parts[::2])}
+    return {anchor(heading): text for heading, text in zip(["", *parts[1::2]], parts[::2])}
 
 
 def places(pattern, pages):

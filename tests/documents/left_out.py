@@ -8,7 +8,7 @@ from tests.documents.blocks import Block
 DOCUMENTS = {
     "containers.md": "tests/deploy/long_pods.py runs it, but for `docker build` and `docker run`",
     "demonstration.md": "tests/tools/test_demo.py plays the same",
-    "django.md": "needs Django: tasks/long_django.py runs it",
+    "django.md": "needs Django: tasks/long_django.py and systems/long_frameworks.py run it",
     "internals/README.md": "has no examples",
     "internals/files.md": "tests/wire compares its tables and examples",
     "internals/peers.md": "tests/wire compares its tables and examples",

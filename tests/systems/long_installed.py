@@ -78,7 +78,7 @@ def make_environment(folder: str) -> str:
 
 
 def install(python: str, way: str, folder: str) -> None:
-    """By pip, as README says."""
+    """By pip, in each way that the manual names."""
     what = {"folder": ".", "git": f"git+file://{ROOT}"}.get(way)
     if what is None:
         pip(python, "wheel", "--no-deps", "--wheel-dir", folder, ".")
