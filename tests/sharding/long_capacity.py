@@ -25,7 +25,7 @@ from tests.upgrade import programs
 from tools.processes import own_environment
 
 MB = 1_000_000
-RELEASE = programs.RELEASES[2]      # the first with shards
+RELEASE = programs.VERSION_4      # the first with shards
 only_linux = unittest.skipUnless(sys.platform == "linux", "nodes measure their memory on Linux")
 
 

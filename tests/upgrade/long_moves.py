@@ -18,7 +18,7 @@ from tests.support import forks
 from tests.upgrade import programs
 from tools.processes import wait_until
 
-RELEASE = programs.RELEASES[2]      # the first with shards
+RELEASE = programs.VERSION_4      # the first with shards
 
 
 class UnfinishedMoveTest(StoreCase):

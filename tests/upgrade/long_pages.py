@@ -23,7 +23,7 @@ from tests.support import forks, launch
 from tests.upgrade import programs
 from tools.processes import wait_until
 
-RELEASE = programs.RELEASES[2]
+RELEASE = programs.VERSION_4
 COUNT = 2 * BATCH
 
 

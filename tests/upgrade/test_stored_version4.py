@@ -19,7 +19,7 @@ from raftnet.wire.operations import ROWS, Operation
 from tests.support import forks
 from tests.thorough import runs
 from tests.upgrade import storing_version4 as stored
-from tests.upgrade.programs import RELEASES
+from tests.upgrade.programs import VERSION_4
 from tests.upgrade.storing_version4 import BACKLOG, MOVED, MOVING, STAYING, TICKS
 from tests.upgrade.test_stored import HEAL_S, StoredCase
 from tools.processes import wait_until
@@ -30,7 +30,7 @@ LOGS = ("log", "shard-1", "shard-2")
 
 
 class Version4Case(StoredCase):
-    release = RELEASES[2]._replace(archive="stored-962a945-version4.zip")
+    release = VERSION_4._replace(archive="stored-962a945-version4.zip")
 
     def setUp(self):
         super().setUp()
@@ -49,6 +49,19 @@ class Version4Case(StoredCase):
         address = self.cluster.addresses[len(self.cluster.nodes)]
         os.rename(self.path(name), self.cluster.data_of(address))
         return self.run_alone()
+
+    def check_operations(self, logs):
+        """The logs have every operation that writes and is new in the release's state version."""
+        found = set()
+
+        def watch(_, entry, __):
+            if entry is not None and entry.kind == EntryKind.BATCH:
+                found.update(command[0] for body in commands.decode_batch(entry.payload) for command
+                             in commands.split_commands(body, requests.REQUEST_HEAD_BYTES))
+        for name in logs:
+            rebuild(self.disk(name), Config(), watch=watch, whole=True)
+        self.assertEqual({Operation(row.number) for row in ROWS if not row.reads
+                          and row.since == self.release.state_version} - found, set())
 
     def check_tokens(self, client, tokens):
         with stored.with_token(client.servers, tokens["shop"]) as shop:
@@ -87,16 +100,7 @@ class FilesTest(Version4Case):
     """The files alone."""
 
     def test_the_logs_have_every_new_operation_that_writes(self):
-        found = set()
-
-        def watch(_, entry, __):
-            if entry is not None and entry.kind == EntryKind.BATCH:
-                found.update(command[0] for body in commands.decode_batch(entry.payload) for command
-                             in commands.split_commands(body, requests.REQUEST_HEAD_BYTES))
-        for name in LOGS:
-            rebuild(self.disk(name), Config(), watch=watch)
-        self.assertEqual({Operation(row.number) for row in ROWS
-                          if row.since == 4 and not row.reads} - found, set())
+        self.check_operations(LOGS)
 
     def test_a_snapshot_of_each_log_has_the_same_bytes(self):
         for name in LOGS:
