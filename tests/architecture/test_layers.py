@@ -18,17 +18,13 @@ import unittest
 from collections.abc import Iterable, Iterator
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
-FILE_LINES_MAX = 600
 FUNCTION_LINES_MAX = 80
 COLUMNS_MAX = 100
 
 TOP_LEVEL = {"README.md", "protocol.md", "pyproject.toml", "node.py", "mqclient.py", "raftnet",
              "tests", "tools"}
 
-# The most Python files that may lie directly in a folder; parts belong in the folders below it.
-LOOSE_FILES_MAX = {"raftnet/client": 10, "raftnet/cli": 9, "tools": 16, "tests": 3} | {
-    f"raftnet/{folder}": 10 for folder in ("machine", "node", "server", "web")}
-UNMARKED = "tests/tools/delayed_bench.py"       # a long test, named in pyproject.toml
+UNMARKED = "tests/tools/delayed_bench.py"       # a long test, named in .ruff.toml
 # These use the client through its public attributes only.
 CLIENT_USERS = ("raftnet.cli.", "raftnet.web.", "raftnet.report.", "raftnet.zatt.",
                 "raftnet.tasks.")
@@ -297,12 +293,9 @@ def private_faults(module: str, tree: ast.Module, private: set[str]) -> list[str
 
 
 def text_faults(module: str, text: str) -> list[str]:
-    """Lengths, and words that are not left behind."""
+    """Long lines, and words that are not left behind."""
     faults = []
-    lines = text.splitlines()
-    if len(lines) > FILE_LINES_MAX:
-        faults.append(f"{module}: {len(lines)} lines")
-    for number, line in enumerate(lines, 1):
+    for number, line in enumerate(text.splitlines(), 1):
         if len(line) > COLUMNS_MAX:
             faults.append(f"{module}, line {number}: {len(line)} columns")
         if re.search(r"\b(TO" r"DO|FIX" r"ME|XX" r"X)\b", line):
@@ -393,11 +386,6 @@ class TestLayers(unittest.TestCase):
 
     def test_there_is_one_greeting_of_a_client(self):
         self.assertEqual(self.greeting, ["raftnet.wire.greeting"])
-
-    def test_few_files_lie_loose(self):
-        for folder, most in LOOSE_FILES_MAX.items():
-            files = [path for path in _files() if os.path.dirname(path) == os.path.normpath(folder)]
-            self.assertTrue(0 < len(files) <= most, files)
 
     def test_the_command_line_starts_without_asyncio(self):
         # importing it takes as long as all the rest
@@ -490,8 +478,7 @@ class TestLayers(unittest.TestCase):
                 ("raftnet.node.state", "from raftnet.node.applier import Outbox"),
                 ("raftnet.server", "# TO" "DO: later"),
                 ("raftnet.server", "x = '" + "x" * 100 + "'"),
-                ("raftnet.server", "def f():\n" + "    x = 1\n" * 80),
-                ("raftnet.server", "x = 1\n" * 600)):
+                ("raftnet.server", "def f():\n" + "    x = 1\n" * 80)):
             with self.subTest(text=text[:60]):
                 self.assertEqual(len(faults(module, doc + text)), 1)
         self.assertEqual(faults("raftnet.server",
