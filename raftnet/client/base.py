@@ -11,6 +11,7 @@ from raftnet.client.core import timeouts
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.resume import Resume, Resumed, Token
+from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.times import Time, to_seconds
 from raftnet.wire.requests import NodeStatus
 from raftnet.wire.shards import ShardMap
@@ -121,8 +122,10 @@ class ClientBase:
         """This client's map of the store; None if it has not connected to a shard."""
         return self._routes.map
 
-    def shard_of(self, subject: bytes | int) -> int:
+    def shard_of(self, subject: str | bytes | int) -> int:
         """Return the number of the shard that owns a name or slot by `shard_map`, or else 0."""
+        if isinstance(subject, str):
+            subject = to_bytes(subject)
         shard_map, slot = self._routes.map, slot_of(subject)
         return 0 if shard_map is None or slot > FIRST_SHARD else shard_map.owner_of(slot)
 

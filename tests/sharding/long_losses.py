@@ -3,13 +3,21 @@
     python3 -m unittest tests.sharding.long_losses
 """
 
+import asyncio
 import json
 import os
 import tempfile
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
-from raftnet.client import Client, NoAnswerError, Outcome, RaftnetError, RefusedError
+from raftnet.client import (
+    AsyncClient,
+    Client,
+    NoAnswerError,
+    Outcome,
+    RaftnetError,
+    RefusedError,
+)
 from raftnet.client.admin import shards
 from raftnet.client.calls.steps import Command
 from raftnet.errors import ErrorCode
@@ -134,6 +142,30 @@ class LossTest(LossCase):
             self.assertEqual(peeked.result()[0].text, "first")
         queue.enqueue("")
         self.until(is_drained, "the pool runs a job at the new owner")
+
+    def test_idle_streams_continue_after_a_loss_and_a_restore(self):
+        path, texts = self.backup(2), [str(number) for number in range(2_500)]
+        self.assertEqual([self.client.shard_of(name) for name in ("on2", "on3", b"on3")], [2, 3, 3])
+
+        async def enqueue():
+            async with AsyncClient(self.client.store_endpoint, WAIT_S) as client:
+                for name in ("on2", "on3"):
+                    self.client.queue(f"{name}/blocking").enqueue_many(["lost"])
+                    await client.queue(f"{name}/async").enqueue_many(["lost"])
+                stream = self.new_client().queue("on3/open").enqueue_stream(["lost", None, *texts])
+                next(stream)
+                self.clusters[2].kill()
+                await asyncio.to_thread(self.give_up, 3, self.restore(2, path), shard=1)
+                ids = {"on3/open": list(stream)}
+                for name in ("on2/blocking", "on3/blocking"):
+                    ids[name] = self.client.queue(name).enqueue_many(texts)
+                for name in ("on2/async", "on3/async"):
+                    ids[name] = await client.queue(name).enqueue_many(texts)
+                return ids
+
+        for name, ids in asyncio.run(enqueue()).items():
+            found = [(each.id, each.text) for each in self.client.queue(name).dequeue_many(9_000)]
+            self.assertTrue(found == list(zip(ids, texts, strict=True)), name)
 
     def test_a_node_without_a_quorum_counts_as_an_answer(self):
         with clusters_of(1, 2) as (fourth,):

@@ -8,10 +8,37 @@ import os
 from collections.abc import Iterator
 
 from raftnet.client.core.clocks import session_clock
-from raftnet.client.core.session import ClientSession
+from raftnet.client.core.session import ClientSession, Refusal
+from raftnet.errors import ErrorCode
 from raftnet.wire import commands
-from raftnet.wire.requests import SESSION_BYTES
+from raftnet.wire.fields import encode_counted
+from raftnet.wire.requests import REQUEST_HEAD_BYTES, SESSION_BYTES
 from raftnet.wire.slots import HOME_BYTES, slot_session
+
+
+class StreamSession(ClientSession):
+    """A session of one slot. The slot's owner may no longer know it: the session has expired, or
+    its shard was lost or restored. Commands that were certainly not executed are then sent again
+    under a new id."""
+
+    def __init__(self, slot: int, request_ids: Iterator[int]) -> None:
+        super().__init__(slot_session(slot, os.urandom(SESSION_BYTES - HOME_BYTES)),
+                         request_ids=request_ids)
+        self._slot = slot
+
+    def receive(self, kind: int, request_id: int, body: bytes) -> Refusal | None:
+        """Take one frame from the node. Returns BUSY if the commands have to be sent again."""
+        refusal = super().receive(kind, request_id, body)
+        if not (refusal and refusal.code == ErrorCode.SESSION_EXPIRED and self.known
+                and self.acknowledged):
+            return refusal
+        packed = [encode_counted(command) for frame in self._frames
+                  for command in commands.split_commands(frame.body, REQUEST_HEAD_BYTES)]
+        unanswered, answers = packed + self._waiting, self._answers
+        StreamSession.__init__(self, self._slot, self._request_ids)
+        self._answers = answers
+        self.submit_many(unanswered)
+        return refusal._replace(code=ErrorCode.BUSY)
 
 
 class SlotSessions:
@@ -26,8 +53,7 @@ class SlotSessions:
             try:
                 session, used = self._idle.get(slot, []).pop()
             except IndexError:
-                return ClientSession(slot_session(slot, os.urandom(SESSION_BYTES - HOME_BYTES)),
-                                     request_ids=request_ids)
+                return StreamSession(slot, request_ids)
             if session_clock() - used < idle_s:
                 session.reconnect(request_ids)
                 return session
