@@ -120,6 +120,28 @@ class PagingCase(JobCase):
         return self.texts(self.fine(commands.encode_dequeue(queue, count)))
 
 
+class ReplySizeTest(PagingCase):
+
+    def test_paged_and_unpaged_replicas_fit_as_many_messages_into_a_reply(self):
+        def dequeued(room, pager):
+            self.start(result_bytes_max=room, pager=pager)
+            self.pager = pager
+            self.enqueue(b"filler", *bodies(SHARE_BYTES // BODY_BYTES + 1))
+            if pager:
+                self.check_budget()
+            self.enqueue(b"q", *bodies(3 * PAGE_BODIES))
+            first = self.machine.executor.queues.by_name[b"q"].messages[0]
+            self.assertIsInstance(first, PagedBody if pager else bytes)
+            return self.dequeue(3 * PAGE_BODIES)
+
+        counts = set()
+        for room in range(PAGE_BYTES, 3 * PAGE_BYTES, 23):
+            unpaged = dequeued(room, None)
+            self.assertEqual(dequeued(room, new_pager(Scratch())), unpaged, room)
+            counts.add(len(unpaged))
+        self.assertEqual(counts, set(range(PAGE_BODIES - 1, 3 * PAGE_BODIES)))
+
+
 class BudgetTest(PagingCase):
 
     def test_a_short_queue_is_not_paged(self):
