@@ -50,7 +50,7 @@ def _openssl(folder: str, *arguments: str) -> bytes:
         said = " ".join(done.stderr.decode(errors="replace").split())[:200]
         raise RaftnetError(f"`openssl {arguments[0]}` failed ({said}): install a current openssl, "
                            "or create the file on another machine")
-    return done.stdout
+    return done.stdout.replace(b"\r\n", b"\n")      # as written on Windows
 
 
 def write_private(path: str, data: bytes) -> None:

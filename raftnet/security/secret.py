@@ -10,7 +10,7 @@ import re
 import stat
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from tempfile import NamedTemporaryFile
+from tempfile import mkstemp
 
 from raftnet.errors import MalformedError, os_error_text
 from raftnet.security.credentials import ROOT_ID, ROOT_NAME, Credential, read_token
@@ -37,12 +37,19 @@ class Secret:
         private copy. On Linux the copy is only in memory. Raises OSError."""
         if not self.pem:
             yield self.path
-            return
-        has_memfd = hasattr(os, "memfd_create") and os.path.isdir("/proc/self/fd")
-        with open(os.memfd_create("secret"), "wb") if has_memfd else NamedTemporaryFile() as copy:
-            os.fchmod(copy.fileno(), 0o600)
-            os.write(copy.fileno(), self.pem)
-            yield f"{os.path.realpath('/proc/self')}/fd/{copy.fileno()}" if has_memfd else copy.name
+        elif hasattr(os, "memfd_create") and os.path.isdir("/proc/self/fd"):
+            with open(os.memfd_create("secret"), "wb") as copy:
+                os.fchmod(copy.fileno(), 0o600)
+                os.write(copy.fileno(), self.pem)
+                yield f"{os.path.realpath('/proc/self')}/fd/{copy.fileno()}"
+        else:
+            descriptor, path = mkstemp()    # Windows cannot open a NamedTemporaryFile again
+            try:
+                with open(descriptor, "wb") as copy:
+                    copy.write(self.pem)
+                yield path
+            finally:
+                os.remove(path)
 
     def credential(self, name: str = ROOT_NAME, token_id: int = ROOT_ID) -> Credential:
         """Return the credential of the token with this name and id; by default, that of root."""

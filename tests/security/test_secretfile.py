@@ -5,6 +5,7 @@ import hashlib
 import hmac
 import os
 import ssl
+import subprocess
 import tempfile
 import unittest
 from pathlib import Path
@@ -112,6 +113,24 @@ class SecretFileTest(unittest.TestCase):
             self.assertFalse(os.path.exists(path))
         with secret().plain_file() as path:
             self.assertEqual(path, secret_file())
+
+    def test_a_copy_needs_no_function_that_windows_lacks(self):
+        self.path.write_text(self.text, newline="\r\n")
+        with mock.patch.dict(vars(os)):
+            for name in ("fchmod", "memfd_create"):
+                vars(os).pop(name, None)
+            with read_secret(self.path).plain_file() as path:
+                self.assertEqual(Path(path).read_bytes(), self.text.encode())
+
+    def test_a_new_file_has_line_feeds_whatever_openssl_prints(self):
+        def run(*arguments, real=subprocess.run, **options):
+            done = real(*arguments, **options)
+            done.stdout = done.stdout.replace(b"\n", b"\r\n")
+            return done
+
+        with mock.patch("subprocess.run", run):
+            create_secret(str(self.path))
+        self.assertNotIn(b"\r", self.path.read_bytes())
 
     def test_a_key_of_another_certificate_is_refused(self):
         other = Path(secret_file("other")).read_text()

@@ -18,6 +18,8 @@ from pathlib import Path
 _IMPORT = "from raftnet.client.workers import worker; "
 _FROM_STDIN = ("import pickle, sys; sys.path[:] = pickle.load(sys.stdin.buffer); "
                f"{_IMPORT}worker.main()")
+_SOCKET_FROM_STDIN = ("import pickle, socket, sys; sys.argv.append("
+                      "str(socket.fromshare(pickle.load(sys.stdin.buffer)).detach())); ")
 
 
 class _FrozenWorker:
@@ -44,22 +46,40 @@ Spawned = subprocess.Popen[bytes] | _FrozenWorker
 
 
 def spawn(theirs: socket.socket) -> Spawned:
-    """Start a process that inherits the socket, and this interpreter's options such as -O. It waits
+    """Start a process that gets the socket, and this interpreter's options such as -O. It waits
     for `supervise`."""
     if getattr(sys, "frozen", False):
         return _FrozenWorker(theirs)
     flags = subprocess._args_from_interpreter_flags()   # type: ignore[attr-defined]
-    command = [get_executable(), *flags, "-P", "-c", _FROM_STDIN, str(theirs.fileno())]
     if sys.platform == "win32":
-        theirs.set_inheritable(True)
-        return subprocess.Popen(
-            command, stdin=subprocess.PIPE, creationflags=subprocess.CREATE_NEW_PROCESS_GROUP,
-            startupinfo=subprocess.STARTUPINFO(lpAttributeList={"handle_list": [theirs.fileno()]}))
+        return _spawn_on_windows(theirs, flags)
+    command = [get_executable(), *flags, "-P", "-c", _FROM_STDIN, str(theirs.fileno())]
     # With a resource tracker of its own, a worker would delete the program's shared memory at exit.
     tracker = sys.modules.get("multiprocessing.resource_tracker")
     shared = [tracker.getfd()] if tracker else []
     return subprocess.Popen([*command, *map(str, shared)], stdin=subprocess.PIPE,
                             pass_fds=[theirs.fileno(), *shared], start_new_session=True)
+
+
+if sys.platform == "win32":
+    def _spawn_on_windows(theirs: socket.socket, flags: list[str]) -> Spawned:
+        """Share the socket with the new process, because an inherited one does not always work.
+        That needs the interpreter's own pid, so the launcher of a virtual environment is bypassed,
+        as multiprocessing does."""
+        python, environment = get_executable(), None
+        if python == sys.executable != sys._base_executable:
+            python, environment = sys._base_executable, os.environ | {"__PYVENV_LAUNCHER__": python}
+        process = subprocess.Popen(
+            [python, *flags, "-P", "-c", _SOCKET_FROM_STDIN + _FROM_STDIN], env=environment,
+            stdin=subprocess.PIPE, creationflags=subprocess.CREATE_NEW_PROCESS_GROUP)
+        assert process.stdin is not None
+        try:
+            pickle.dump(theirs.share(process.pid), process.stdin)
+        except OSError:
+            with process:
+                process.kill()
+            raise
+        return process
 
 
 def supervise(process: Spawned) -> None:
