@@ -1,4 +1,14 @@
-"""raftnet: a replicated message queue. README.md is the way in."""
+"""raftnet: a task queue, message queue and key-value store, replicated with Raft.
+
+    from raftnet import App, Client
+
+    App             defines tasks and workflows, which `raftnet work` runs
+    Client          queues, keys, transactions and locks
+    AsyncClient     the same for asyncio
+
+Each has its own help(). All other public names of raftnet.client can be imported from here too.
+The manual is in this package's folder `docs`; start with tutorial.md.
+"""
 
 import os.path as _path
 import sys as _sys
@@ -20,7 +30,8 @@ if _sys.version_info < (3, 11):
     _sys.excepthook = _report
     raise _TOO_OLD
 
-VERSION = "0.1.0"
+VERSION = "0.2.0"
+__version__ = VERSION
 
 # How the programs are called: from a checkout, or as pip has installed them.
 IS_CHECKOUT = _path.exists(_path.join(_path.dirname(_path.dirname(__file__)), "mqclient.py"))
@@ -30,7 +41,9 @@ CLIENT_NAME = CLIENT_COMMAND.removesuffix(".py")        # before each line that 
 CLUSTER_COMMAND = "python3 tools/localcluster.py" if IS_CHECKOUT else "raftnet cluster"
 WEB_COMMAND = "python3 tools/dashboard.py" if IS_CHECKOUT else "raftnet web"
 
-TYPE_CHECKING = False       # type checkers take it as true; importing `typing` is slow
+# Importing `typing` is slow. Type checkers take this name as true. With a literal False, jedi would
+# skip the imports below, and editors would complete nothing.
+TYPE_CHECKING = bool(0)
 if TYPE_CHECKING:
     from raftnet.client import *
     from raftnet.tasks import App as App
@@ -45,3 +58,8 @@ else:
             if name in raftnet.client.__all__:
                 return getattr(raftnet.client, name)
         raise AttributeError("module 'raftnet' has no attribute %r" % name)
+
+    def __dir__():
+        """Include the names that __getattr__ provides."""
+        import raftnet.client
+        return list(globals()) + ["App"] + raftnet.client.__all__

@@ -15,6 +15,7 @@ from raftnet.cli.lines.lineplace import LinePlace
 from raftnet.cli.output import Output
 from raftnet.client.client import Client
 from raftnet.client.core.authentication import is_unauthenticated
+from raftnet.client.core.endpoint import SERVERS_DEFAULT
 from raftnet.errors import (ErrorCode, FrameError, MalformedError, NoAnswerError, RaftnetError,
                             RefusedError)
 from raftnet.wire.commands import Status
@@ -25,8 +26,11 @@ def open_client(options: argparse.Namespace, output: Output,
                 resume: tuple[bytes, int, int | None] | None = None) -> Client:
     """A client as the options say."""
     def nobody(text: str) -> None:
-        output.say(f"{text}; start a local cluster with `{CLUSTER_COMMAND}`, or pass your "
-                   "cluster's addresses with -s")
+        if ",".join(options.endpoint.servers) == SERVERS_DEFAULT and options.servers is None:
+            output.say(f"{text}; start a local cluster with `{CLUSTER_COMMAND}`, or pass your "
+                       "cluster's addresses with -s")
+        else:
+            output.say(f"{text}; check the addresses, and that the nodes are running")
 
     return Client(options.endpoint, options.timeout, resume=resume, nobody=nobody,
                   redirected=output.say_once if output.for_people else None)

@@ -214,6 +214,16 @@ def timing_lines(view: dict) -> list[str]:
             and node["address"] == view["leader"] and node["role"] == "leader"]
 
 
+def version_lines(view: dict) -> list[str]:
+    """Return a line for each version of raftnet that nodes run; [] if all run the same."""
+    addresses: dict[str, list[str]] = {}
+    for node in view["nodes"]:
+        if node["reachable"]:
+            addresses.setdefault(node["version"], []).append(node["address"])
+    return [f"version {version} runs on {', '.join(some)}"
+            for version, some in sorted(addresses.items()) if len(addresses) > 1]
+
+
 def _doing_lines(view: dict) -> list[str]:
     """What nodes do beside their roles, or wait for, a line each."""
     lines = []

@@ -1,14 +1,24 @@
 """Connection: the clients and the clock of an app. testing.py replaces all of them."""
 
 import asyncio
+import atexit
 import functools
 import time
+import weakref
 from collections.abc import AsyncGenerator, Callable
 from typing import Any, TypeVar
 
 from raftnet.client import AsyncClient, Client
 
 Result = TypeVar("Result")
+_clients = weakref.WeakSet[Client]()
+
+
+@atexit.register
+def _close_clients() -> None:
+    """Close the blocking clients, because a program never closes its app."""
+    for client in list(_clients):
+        client.close()
 
 
 class Connection:
@@ -21,7 +31,8 @@ class Connection:
 
     @functools.cached_property
     def client(self) -> Client:
-        return self._connect()
+        _clients.add(client := self._connect())
+        return client
 
     def now(self) -> float:
         """Return the Unix time."""

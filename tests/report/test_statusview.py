@@ -52,6 +52,13 @@ class StatusViewTest(unittest.TestCase):
         self.assertEqual(statusview.status_lines(view)[-1],
                          "heartbeat interval 160 ms, election timeout 0.8-1.6 s (the minimum)")
 
+    def test_versions_are_named_only_if_they_differ(self):
+        found = {"h:1": play(), "h:2": "h:2: gone", "h:3": play(), "h:4": play()}
+        self.assertEqual(statusview.version_lines(statusview.status_object(found)), [])
+        found["h:3"].version = "0.1.0"
+        self.assertEqual(statusview.version_lines(statusview.status_object(found)),
+                         ["version 0.1.0 runs on h:3", "version test runs on h:1, h:4"])
+
     def test_the_quorum(self):
         self.assertEqual(statusview.quorum_line(play()), "quorum: 2 of 2 voters (majority)")
 

@@ -329,7 +329,7 @@ def percentile(latencies: list[tuple[float, int]], share: float) -> float:
 
 def measure(endpoint: Endpoint, pids: list[int], arguments: argparse.Namespace,
             delay_s: float = 0.0) -> dict:
-    """Run one load; the figures as interface.md names them. `pids`: the nodes', in the order of
+    """Run one load; returns the figures by name. `pids`: the nodes', in the order of
     the endpoint's servers, if they are on this machine; `delay_s`: how long a packet takes, where
     that is much."""
     load = Load(endpoint, arguments, delay_s)

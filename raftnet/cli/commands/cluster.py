@@ -62,6 +62,8 @@ def status(client: Client, arguments: argparse.Namespace, output: Output) -> int
         for look, each in zip(looks, views):
             output.lines([f"shard {look.shard}:"] * (len(looks) > 1)
                          + statusview.status_lines(each, output.readable))
+        for line in statusview.version_lines(view):     # on stderr, because scripts read the table
+            output.say(line)
     for node in view["nodes"]:
         if not node["reachable"]:
             output.say(node["error"])
