@@ -12,6 +12,7 @@ from pathlib import Path
 from raftnet import CLIENT_COMMAND
 from tests.cli.commandlines import ROOT, CommandLineCase
 from tests.cli.terminals import LIMIT_S, Typed
+from tests.support.systems import needs_dev_fd
 from tests.thorough import runs
 
 KILL_LINE = "\x15"
@@ -24,9 +25,11 @@ BREAKS = ":@' \"=><;|&("    # $COMP_WORDBREAKS, without tab and newline
 class Shells(CommandLineCase):
     """Commands and options come from the parsers, queue names from the nodes played here."""
 
+    @needs_dev_fd
     def test_bash(self):
         self.see(self.shell(BASH, "source <(raftnet completion bash)"))
 
+    @needs_dev_fd
     def test_zsh(self):
         self.see(self.shell(ZSH, "source <(raftnet completion zsh)"))
 
@@ -39,9 +42,11 @@ class Shells(CommandLineCase):
                 self.assertEqual(self.last_word(typed, f"{program} deq"), "dequeue")
                 self.assertEqual(self.last_word(typed, f"{program} size -q a@"), "a@end")
 
+    @needs_dev_fd
     def test_word_breaks_in_bash(self):
         self.see_breaks(self.shell(BASH, "source <(raftnet completion bash)"))
 
+    @needs_dev_fd
     def test_word_breaks_in_zsh(self):
         self.see_breaks(self.shell(ZSH, "source <(raftnet completion zsh)"))
 

@@ -58,7 +58,8 @@ class DismantleTest(MachineCase):
 
     def test_nothing_is_left_for_the_collector(self):
         self.fill(20)
-        gc.collect()
+        while gc.collect():     # finalizers of earlier tests may leave further garbage
+            pass
         gc.disable()
         self.addCleanup(gc.enable)
         for _ in dismantle(self.machine, 1_000):

@@ -203,7 +203,8 @@ class MemoryTest(unittest.TestCase):
         self.assertLess((after - before) / 6_000, 400)
 
     def test_no_cycles(self):
-        gc.collect()
+        while gc.collect():     # finalizers of earlier tests may leave further garbage
+            pass
         gc.disable()
         try:
             machine, work = small_machine(), Workload(5)

@@ -217,6 +217,8 @@ class ClientTest(TokenCase):
         self.assert_revoked(client.rights)
 
     def test_a_revocation_ends_renewals_and_extensions(self):
+        # The refused acknowledgement is logged too, at the latest when the client is closed.
+        self.enterContext(self.assertLogs("raftnet"))
         client = self.client()
         client.queue(self.name).enqueue("a")
         loop = iter(client.queue(self.name).consume(lease_s=0.3))

@@ -12,11 +12,13 @@ from pathlib import Path
 from raftnet.client import Client
 from tests.security.usercase import ask_web
 from tests.support.secretfiles import secret, secret_file
+from tests.support.systems import needs_dev_fd
 from tools.processes import HOST, ROOT, free_ports, port_is_taken, wait_until
 
 WAIT_S = 60.0
 
 
+@needs_dev_fd
 class PipedSecretTest(unittest.TestCase):
     def setUp(self):
         self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))

@@ -18,6 +18,7 @@ from raftnet.security.generating import create_secret
 from raftnet.security.secret import read_secret
 from raftnet.security.tls import Certificates, Tls
 from tests.support.secretfiles import secret, secret_file
+from tests.support.systems import needs_dev_fd
 
 MAC = "93f04a7d22c8b6e15a0d7c3948f1e2ab"
 TOKEN, PIN = f"shop.000000075be1c0de{MAC}", "7d1f0c9a44e2b8365fa0c1d29e8b7a63"
@@ -91,6 +92,7 @@ class SecretFileTest(unittest.TestCase):
         self.path.write_bytes(self.text.replace("\n", "\r").encode())
         Certificates([read_secret(self.path)])
 
+    @needs_dev_fd
     def test_a_pipe_can_be_used_twice_and_is_not_mistaken_for_the_next(self):
         for name in ("cluster", "other"):
             reader, writer = os.pipe()

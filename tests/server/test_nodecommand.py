@@ -20,6 +20,7 @@ from raftnet.config import RaftConfig
 from raftnet.server import command as nodecommand
 from tests.support import forks
 from tests.support.steadyleader import STEADY_LEADER
+from tests.support.systems import needs_proc
 from tools.processes import NODE_PROGRAM, ROOT, NodeProcess, free_ports, wait_until
 
 setUpModule = forks.instead_of_starts
@@ -429,6 +430,7 @@ class TestEnds(NodeCase):
             self.assertIn(node.wait(LIMIT_S), (0, -signal.SIGTERM))
             self.assertNotIn("Traceback", node.log_text())
 
+    @needs_proc
     def test_stderr_is_closed(self):
         process = subprocess.Popen(
             ["/bin/sh", "-c", 'exec "$@" 2>&- >&- <&-', "sh", sys.executable, NODE_PROGRAM,

@@ -18,6 +18,7 @@ from raftnet.wire.operations import STATE_VERSION
 from tests.lasting.measures import peak_bytes, rss_bytes
 from tests.support import forks, timelimits
 from tests.support.steadyleader import STEADY_LEADER
+from tests.support.systems import needs_proc
 from tools.processes import LocalCluster, NodeProcess, free_ports, wait_until
 
 setUpModule = forks.instead_of_starts
@@ -198,6 +199,7 @@ class TestHostileClients(ServerCase):
             for sock in socks:
                 sock.close()
 
+    @needs_proc
     def test_no_descriptor_is_left_behind(self):
         leader = self.cluster.leader()
         self.assert_works()
@@ -210,6 +212,7 @@ class TestHostileClients(ServerCase):
                     sock.sendall(b"garbage that is no frame")
         wait_until(lambda: descriptors(leader.pid) <= before, LIMIT_S, "descriptors are closed")
 
+    @needs_proc
     def test_one_that_never_reads_while_others_go_on(self):
         leader = self.cluster.leader()
         before = rss_bytes(leader.pid)      # a fork starts with the memory of the tests
@@ -274,6 +277,7 @@ class FewDescriptors(NodeProcess):
 class TestFewDescriptors(unittest.TestCase):
     """More connections than a node may have descriptors."""
 
+    @needs_proc
     def test_it_refuses_some_and_does_not_spin(self):
         with tempfile.TemporaryDirectory() as directory:
             address = f"127.0.0.1:{free_ports(1)[0]}"

@@ -13,6 +13,7 @@ from unittest import mock
 from raftnet.errors import DirectoryLockedError, DiskFullError, StorageError
 from raftnet.storage import disk as disk_module
 from raftnet.storage.disk import Disk
+from tests.support.systems import needs_proc
 from tools.processes import ROOT
 from tools.simulation.disk import SimulatedDisk
 
@@ -140,7 +141,7 @@ class DiskTest(unittest.TestCase):
             with self.assertRaisesRegex(StorageError, "file: cannot write: I/O error") as caught:
                 self.disk.write_at(handle, 0, b"x")
         self.assertNotIsInstance(caught.exception, DiskFullError)
-        name = "fcntl.fcntl" if sys.platform == "darwin" else "os.fdatasync"
+        name = "fcntl.fcntl" if hasattr(fcntl, "F_FULLFSYNC") else "os.fdatasync"
         with mock.patch(name, side_effect=OSError(errno.ENOSPC, "no space")):
             with self.assertRaises(StorageError) as caught:
                 self.disk.sync(handle)
@@ -203,6 +204,7 @@ class DiskTest(unittest.TestCase):
             os.close(reader)
 
     @unittest.skipUnless(hasattr(fcntl, "F_SETLEASE"), "only Linux has file leases")
+    @needs_proc
     def test_opening_a_file_that_is_being_freed_does_not_kill_the_process(self):
         done = subprocess.run([sys.executable, "-c", _OPEN_WHILE_LEASED, self.directory], cwd=ROOT,
                               capture_output=True, text=True, timeout=30)

@@ -17,6 +17,7 @@ import unittest
 from unittest import mock
 
 from raftnet.errors import RaftnetError
+from tests.support.systems import needs_proc
 from tests.thorough import only_thorough
 from tools import count
 from tools.measure import countruns
@@ -69,6 +70,7 @@ class ArgumentsTest(unittest.TestCase):
                 status = end.code
         return status, errors.getvalue().splitlines()[-1]
 
+    @needs_proc
     def test_bad_arguments(self):
         for words, complaint in (
                 (["--pairs", "2"], "requires --compare"),
@@ -98,6 +100,7 @@ class ArgumentsTest(unittest.TestCase):
                 file.seek(0)
                 self.assertEqual(file.read() != text, is_ours)
 
+    @needs_proc
     def test_files_that_are_no_bounds(self):
         for text, complaint in (("{", "is not JSON"), ("{}", "contains no bounds"),
                                 ("[1]", "no bounds"), ('{"a": "b"}', "contains no bounds")):
@@ -189,6 +192,7 @@ class TraceTest(unittest.TestCase):
         with mock.patch("shutil.which", return_value=None), self.assertRaises(NoTraceError):
             Trace(os.getpid(), os.devnull)
 
+    @needs_proc
     def test_where_it_may_not_look(self):
         with tempfile.TemporaryDirectory() as folder:
             refusing = os.path.join(folder, "strace")

@@ -9,6 +9,7 @@ from raftnet.client.core.endpoint import Endpoint
 from raftnet.wire import greeting
 from raftnet.wire.frames import FrameReader, Kind, encode_frame
 from tests.support import forks
+from tests.support.systems import needs_proc
 from tests.tools.test_bench import arguments, measure_some
 from tools.experiments.load import Load, numbered
 from tools.experiments.raftnetsystem import Raftnet
@@ -72,6 +73,7 @@ class EveryConnectionTest(unittest.TestCase):
                     self.assertGreater(result["ops_per_s"], 0)
                     self.assert_all_marked()
 
+    @needs_proc
     def test_experiment(self):
         system = Raftnet()
         with system.cluster(1):

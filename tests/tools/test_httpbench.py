@@ -11,6 +11,7 @@ from unittest import mock
 
 from raftnet.errors import RaftnetError
 from tests.support import forks
+from tests.support.systems import needs_proc
 from tests.support.timelimits import only_measured
 from tools import httpbench
 from tools.measure import httpbenchrabbitmq
@@ -54,6 +55,7 @@ class HttpBenchTest(unittest.TestCase):
             self.assertGreaterEqual(row["p99_ms"], row["p50_ms"])
             self.assertGreater(row["cpu_us"], 0)
 
+    @needs_proc
     def test_a_short_run_where_nothing_else_is_installed(self):
         with mock.patch("shutil.which", return_value=None):
             status, output, errors = run("--beside", "rabbitmq", "--clients", "1,3", "--rounds",

@@ -27,6 +27,7 @@ from raftnet.wire import commands
 from raftnet.wire.requests import NO_SESSION, encode_request
 from tests.storage.building import logs_without_room
 from tests.support import forks
+from tests.support.systems import needs_dev_fd
 from tools import decode
 from tools.decoding.filetext import log_lines
 from tools.decoding.messagelife import MessageLife, message_lines
@@ -186,6 +187,7 @@ class State(LookingBack):
         self.assertIn("    ... (2 more)", self.at(13, everything=False))
         self.assertNotIn("    ... (2 more)", self.at(13))
 
+    @needs_dev_fd
     def test_nothing_is_changed_and_nothing_locked(self):
         self.snapshot(7, 3)
 

@@ -72,9 +72,9 @@ class ArgumentsTest(unittest.TestCase):
 
     @unittest.skipUnless(unavailable(), "there is an emulated network here")
     def test_where_there_is_none(self):
-        done = netem("--", "true")
-        self.assertEqual(done.returncode, 1)
-        self.assertIn(unavailable(), done.stderr)
+        status, lines = self.refuse("--", "true")
+        self.assertEqual(status, 1)
+        self.assertIn(unavailable(), lines[-1])
         with self.assertRaises(RaftnetError):
             Network(2)
 

@@ -20,6 +20,7 @@ from raftnet.wire.statistics import (
     encode_statistics_reply,
 )
 from tests.client.fakenode import SILENT_AFTER, FakeNode
+from tests.support.systems import HAS_PROC
 from tests.web.api.asking import ApiCase
 
 PAGES = 20
@@ -122,7 +123,7 @@ class ObserverTest(ApiCase):
         answer = await self.get("/metrics")
         self.assertEqual(answer.status, 200)
         self.assertNotIn(b"node=", answer.body)
-        self.assertIn(b"\nprocess_open_fds ", answer.body)
+        self.assertEqual(b"\nprocess_open_fds " in answer.body, HAS_PROC)
 
 
 if __name__ == "__main__":

@@ -185,7 +185,8 @@ class FunctionsTest(unittest.TestCase):
                 ("tests.workers.tasks:lazy", "is a generator")):
             with self.subTest(name), self.assertRaisesRegex(MalformedError, text):
                 functions.unpack(name)
-        with self.assertRaisesRegex(MalformedError, "cannot load the function"):
+        with (mock.patch.dict(sys.modules, __main__=tasks),     # under -c, its repr() would warn
+              self.assertRaisesRegex(MalformedError, "cannot load the function")):
             functions.unpack(b"c__main__\nnothing_of_that_name\n.")
 
 

@@ -5,6 +5,7 @@ import inspect
 import multiprocessing
 import os
 import signal
+import subprocess
 import sys
 import unittest
 import zipapp
@@ -31,8 +32,9 @@ class Lifetimes(PoolCase):
 
     def test_the_children_of_a_job_behave_as_without_a_pool(self):
         self.burst("children")
-        method = (multiprocessing.get_start_method(allow_none=True)
-                  or multiprocessing.get_all_start_methods()[0])
+        method = multiprocessing.get_start_method(allow_none=True) or subprocess.check_output(
+            [sys.executable, "-c", "import multiprocessing as m; print(m.get_start_method())"],
+            text=True).strip()
         self.assertEqual((self.seen(), self.reasons()),
                          ([{"method": method, "terminated": -signal.SIGTERM, "exited": 7}], {}))
 

@@ -401,7 +401,8 @@ class WholeQueueTest(QueueCase):
 
     def test_nothing_is_left_for_the_collector(self):
         self.configure(delivery_limit=2)
-        gc.collect()
+        while gc.collect():     # finalizers of earlier tests may leave further garbage
+            pass
         gc.disable()
         self.addCleanup(gc.enable)
         for stamp in range(50):

@@ -20,6 +20,7 @@ from raftnet.wire.frames import Kind, encode_frame
 from raftnet.wire.requests import encode_request
 from raftnet.wire.watches import WatchWhat, encode_watch
 from tests.server.network.test_accepting import LIMIT_S, AcceptingCase
+from tests.support.systems import needs_tcp_counts
 from tests.thorough import only_thorough
 from tools.netem import Host, Network, unavailable
 from tools.processes import wait_until
@@ -58,6 +59,7 @@ class AskedTest(AcceptingCase):
         self.assertLess(idle_s + interval_s * count, 15)
         self.assertGreaterEqual(count, 5, "some answers may be lost")
 
+    @needs_tcp_counts
     def test_one_that_reads_nothing_is_not_taken_for_dead(self):
         """Its window is closed, and the kernel asks ever more rarely."""
         self.assertEqual(self.connection.sock.getsockopt(

@@ -8,6 +8,7 @@ from unittest import mock
 
 from raftnet.errors import RaftnetError
 from raftnet.server.network.sockets import listen
+from tests.support.systems import needs_second_loopback
 from tools.processes import free_ports
 
 LIMIT_S = 20.0
@@ -34,6 +35,7 @@ class ListenTest(unittest.TestCase):
     def places(self, listeners: list[socket.socket]) -> list[str]:
         return [listener.getsockname()[0] for listener in listeners]
 
+    @needs_second_loopback
     def test_all_of_them(self):
         self.assertEqual(self.places(self.listen("127.0.0.1", "127.0.0.2", "127.0.0.1")),
                          ["127.0.0.1", "127.0.0.2"])
@@ -55,6 +57,7 @@ class ListenTest(unittest.TestCase):
                                     ".* use one of this machine's own addresses"):
             self.listen("192.0.2.1")
 
+    @needs_second_loopback
     def test_where_one_is_taken_none_is_kept(self):
         with socket.create_server(("127.0.0.2", self.port)):
             with self.assertRaisesRegex(RaftnetError, "the address is already in use"):

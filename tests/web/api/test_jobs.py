@@ -11,6 +11,7 @@ from urllib.parse import quote_from_bytes, unquote_to_bytes
 from raftnet.client.aio.link import JOB_WATCHES_MAX
 from raftnet.client.values.results import RESULT_BYTES_MAX
 from raftnet.web.api import answers, delivery
+from tests.support.systems import needs_tcp_counts
 from tests.thorough import only_thorough
 from tests.web.api.asking import LIMIT_S, ApiCase
 from tests.web.http.serving import serving
@@ -116,11 +117,13 @@ class TakeLoops(QueueCase):
                     peer = await served.connect()
         self.assertEqual(found, [*((200, b"%d" % number) for number in range(5)), (204, b"")])
 
+    @needs_tcp_counts
     async def test_one_group(self):
         for reconnects, closes in ((False, False), (True, False), (True, True)):
             await self.drain("&group=g", reconnects, closes)
         await self.drain("&group=g", False, wait="?wait=3600")
 
+    @needs_tcp_counts
     async def test_max_leased(self):
         await self.put(self.path, '{"max_leased": 1}')
         for reconnects, closes in ((False, False), (True, False), (True, True)):

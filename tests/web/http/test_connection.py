@@ -10,6 +10,7 @@ from unittest import mock
 from raftnet.web.http.limits import Limits
 from raftnet.web.http.messages import Problem, Request, Response, Work
 from raftnet.web.http.outgoing import Outgoing
+from tests.support.systems import needs_tcp_counts
 from tests.web.http.serving import HOST, Served, echo, serving
 
 GET = b"GET %s HTTP/1.1\r\nHost: a\r\n\r\n"
@@ -208,6 +209,7 @@ class Told(unittest.IsolatedAsyncioTestCase):
         """`wait`, and at /known an answer at once."""
         return lambda head: Work(echo if head.path == "/known" else self.wait, 0, ends_with_client)
 
+    @needs_tcp_counts
     async def test_it_arrives(self):
         self.go.set()
         async with serving(lambda _: Work(self.wait, 0, True)) as served:
