@@ -54,7 +54,8 @@ class ManualTest(unittest.TestCase):
                                                         recursive=True)]
         pages.remove(DEMONSTRATION)
         self.assertEqual(places(r"python3\s+\S*mqclient\.py", pages),
-                         {("README.md", "quick-start")})
+                         {("README.md", "quick-start"),
+                          ("README.md", "nodes-crashes-and-the-protocol")})
 
     def test_state_versions_are_only_under_upgrade(self):
         self.assertEqual(places(r"(?i)state[\s_]version|of\sthe\sreplicated\sstate",

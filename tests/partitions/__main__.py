@@ -1,7 +1,7 @@
 """`python3 -m tests.partitions --times 20`: partitions of real nodes, with figures, a line a fault.
 
-Needs root, the network is emulated (debugging.md, Emulated networks); elsewhere it says so and runs
-nothing."""
+Needs root, the network is emulated (simulation.md, Emulated networks); elsewhere it says so and
+runs nothing."""
 
 import argparse
 import random

@@ -1,7 +1,7 @@
 # One image for nodes, the web process, worker pools and commands. At the top of the checkout, run:
 #   docker build --tag raftnet --file tools/deploy/Dockerfile .
 FROM python:3.11-slim
-COPY pyproject.toml README.md /source/
+COPY pyproject.toml README.md protocol.md /source/
 COPY .ci/packagebuild.py /source/.ci/
 COPY raftnet /source/raftnet/
 RUN pip install --no-cache-dir /source
