@@ -9,6 +9,7 @@
 LIMIT_S=1200            # a guard against a check that hangs
 IDLE_LIMIT_S=3600       # the same for `when_idle`, whose checks wait for all others
 SCHEMATHESIS=schemathesis==4.32.5
+BUILD=build==1.6.1
 BOTO3=(boto3==1.45.8 botocore==1.45.8)
 slots=1
 started=0
@@ -120,9 +121,9 @@ finish() {
     exit
 }
 
-# Install a Debian PACKAGE, unless a command of that name exists.
+# Install a Debian PACKAGE, unless its COMMAND exists. By default, that has the package's name.
 install_debian() {
-    command -v "$1" >/dev/null && return
+    command -v "${2-$1}" >/dev/null && return
     apt-get update && apt-get install --yes --no-install-recommends "$1"
 }
 

@@ -5,15 +5,22 @@
 
 words=()
 is_listing=
+is_quick=
 names=()                # of the chosen checks
 commands=()             # the same, each quoted for `eval`
-unset needs
+unset needs quick
 needed=" "              # their needs, between spaces
 
 choose() {
-    [ "${1-}" != --list ] || { is_listing=1; shift; }
-    [[ ${1-} != @(-h|--help) ]] || { sed -n '2,4s/^# //p' .ci/run; exit; }
-    words=("$@")
+    local word
+    for word in "$@"; do
+        case $word in
+        --list) is_listing=1 ;;
+        --quick) is_quick=1 ;;
+        -h | --help) sed -n '2,/^#$/s/^# //p' .ci/run; exit ;;
+        *) words+=("$word") ;;
+        esac
+    done
 }
 
 # Succeed if NAME contains one of the WORDS, in any case.
@@ -26,12 +33,13 @@ contains() {
 }
 
 is_chosen() {
-    [ ${#words[@]} -eq 0 ] || contains "$1" "${words[@]}"
+    [[ ${#words[@]} -eq 0 && ! $is_quick ]] || contains "$1" "${words[@]}"
 }
 
-# [needs="NEED..."] plan FUNCTION NAME COMMAND...: FUNCTION is check, when_idle or require.
+# [quick=1] [needs="NEED..."] plan FUNCTION NAME COMMAND...: FUNCTION is check, when_idle or
+# require. `quick` makes the check a part of --quick.
 plan() {
-    is_chosen "$2" || return 0
+    [[ $is_quick && ${quick-} ]] || is_chosen "$2" || return 0
     names+=("$2")
     commands+=("${*@Q}")
     needed+="${needs-} "

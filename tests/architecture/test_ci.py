@@ -1,23 +1,39 @@
-"""`.ci/run WORD...` chooses checks by their names."""
+"""`.ci/run WORD...` chooses checks by their names, and needs the releases."""
 
+import os
 import shutil
 import subprocess
+import sys
+import tempfile
 import unittest
 
 from tools.processes import ROOT
 
 
-@unittest.skipUnless(shutil.which("bash"), "needs bash")
+@unittest.skipUnless(sys.platform == "linux" and shutil.which("bash"), "needs Linux and bash")
 class ChoosingTest(unittest.TestCase):
-    def run_with(self, *words):
+    def run_with(self, *words, **variables):
         done = subprocess.run(["bash", f"{ROOT}/.ci/run", *words], capture_output=True, text=True,
-                              timeout=60, check=False)
+                              env=os.environ | variables, timeout=60, check=False)
         return done.returncode, done.stdout.splitlines(), done.stderr
 
     def test_words_choose_checks_with_their_needs(self):
         self.assertEqual(self.run_with("--list", "BOTO3", "exactly once"),
                          (0, ["SQS with boto3 (needs boto3)", "exactly once"], ""))
         self.assertGreater(len(self.run_with("--list")[1]), 50)
+
+    def test_quick_is_five_checks_and_the_named_ones(self):
+        quick = ["simulated clusters 1 to 10", "ruff (needs ruff)", "mypy (needs mypy)",
+                 "the suite (needs strace zsh)", "counts (needs strace)"]
+        self.assertEqual(self.run_with("--list", "--quick"), (0, quick, ""))
+        self.assertEqual(self.run_with("--quick", "ruff", "exactly once", "--list"),
+                         (0, [*quick, "exactly once"], ""))
+
+    def test_it_fails_without_the_history(self):
+        with tempfile.TemporaryDirectory() as empty:
+            status, lines, _ = self.run_with("exactly once", GIT_DIR=empty)
+        self.assertEqual((status, lines[-1]), (1, "0 passed, 1 failed"))
+        self.assertIn("git fetch --unshallow", "\n".join(lines))
 
     def test_a_word_that_is_in_no_name_is_refused_before_anything_runs(self):
         status, lines, error = self.run_with("ruff", "s*e")

@@ -1,4 +1,7 @@
-"""The table of releases; their programs, out of the repository, and today's in their place."""
+"""The table of releases; their programs, out of the repository, and today's in their place.
+
+As a program, it fails if the repository lacks a release, whose tests would all be skipped.
+"""
 
 import io
 import os
@@ -93,3 +96,12 @@ def nodes_of(folder: str) -> AbstractContextManager:
     """Within it, a node that starts is one of the program in that folder, with a long election
     timeout."""
     return mock.patch.object(processes, "NODE_PROGRAM", shutil.copy(patient_node.__file__, folder))
+
+
+if __name__ == "__main__":
+    for each in RELEASES:
+        if not shutil.which("git") or subprocess.run(
+                ["git", "-C", ROOT, "cat-file", "-e", each.commit], capture_output=True,
+                check=False).returncode:
+            sys.exit(f"the upgrade checks need commit {each.commit}: use a git clone, and if it is "
+                     "shallow, run `git fetch --unshallow`")
