@@ -1,5 +1,5 @@
 """The source archive, the wheel that is built from it, and an upgrade of the newest release's
-installation with that wheel. Needs the packages build and jedi."""
+installation with that wheel. Needs the packages build, setuptools and jedi."""
 
 import glob
 import importlib
@@ -22,6 +22,7 @@ from tests.upgrade import programs
 from tools.processes import ROOT, LocalCluster, NodeProcess
 
 LIMIT_S = 300.0
+BUILD = (sys.executable, "-m", "build", "--no-isolation")
 PRIVATE = ("tools/deploy/.env", "tools/deploy/tokens.env", "tools/deploy/cluster.secret",
            "tools/deploy/daily.backup", "tools/raftnet-data/127.0.0.1-5001/log")
 
@@ -34,7 +35,7 @@ class WheelTest(unittest.TestCase):
         for name in (*cls.tracked, *PRIVATE):       # a copy, because other checks build too
             (path := cls.folder / "source" / name).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(Path(ROOT, "README.md" if name in PRIVATE else name), path)
-        cls.call(sys.executable, "-m", "build", "--outdir", ".", "source")
+        cls.call(*BUILD, "--outdir", ".", "source")
         (wheel,) = cls.folder.glob("*.whl")
         shutil.unpack_archive(wheel, cls.folder / "unpacked", "zip")
 
@@ -70,7 +71,8 @@ class WheelTest(unittest.TestCase):
         release, prefix = str(self.folder / "release"), str(self.folder / "installed")
         self.enterContext(mock.patch.dict(os.environ, PIP_COMPILE="0"))
         programs.unpack(programs.RELEASES[-1], release, ".ci", "pyproject.toml", "*.md")
-        pip(make_environment(prefix), "install", release)
+        self.call(*BUILD, "--wheel", release)
+        pip(make_environment(prefix), "install", *glob.glob(f"{release}/dist/*.whl"))
         program = f"{prefix}/bin/raftnet"
         old = self.call(program, "--version").stdout.split()[1]
         self.enterContext(mock.patch.object(
