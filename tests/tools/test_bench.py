@@ -15,7 +15,6 @@ from raftnet.client.core.session import ClientSession
 from raftnet.wire import requests
 from raftnet.wire.frames import FrameReader
 from tests.support import forks
-from tests.support.systems import HAS_PROC
 from tests.support.timelimits import only_measured
 from tools import bench
 from tools.measure.benchdelay import (
@@ -45,7 +44,7 @@ def measure_some(cluster: LocalCluster, of: argparse.Namespace) -> dict:
             took += real(load, seconds)
         return took
     with mock.patch.object(Load, "run", run):
-        return measure(cluster.endpoint, [cluster.nodes[0].pid] if HAS_PROC else [], of)
+        return measure(cluster.endpoint, [cluster.nodes[0].pid], of)
 
 
 class ArgumentsTest(unittest.TestCase):

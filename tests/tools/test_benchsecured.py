@@ -12,6 +12,7 @@ from raftnet.client.core.endpoint import endpoint_of
 from raftnet.errors import RaftnetError, RefusedError
 from tests.support import forks
 from tests.support.secretfiles import secret_file
+from tests.support.systems import needs_proc
 from tests.tools.test_bench import arguments, measure_some
 from tools import bench
 from tools.measure import benchsecured
@@ -44,6 +45,7 @@ class RunningClusterTest(unittest.TestCase):
         cls.root = cls.enterClassContext(Client(cls.cluster.endpoint))
         cls.url = cls.root.create_token("bench", prefix=benchsecured.PREFIX)
 
+    @needs_proc
     def test_every_work_stays_inside_the_prefix(self):
         target = mock.Mock(endpoint=endpoint_of(self.url), nodes=self.cluster.nodes)
         for work in WORKS:

@@ -9,6 +9,7 @@ and what is printed is in bench.py and benchdelay.py.
 import argparse
 import selectors
 import socket
+import sys
 import time
 from collections import deque
 
@@ -347,7 +348,7 @@ def _measured(load: Load, pids: list[int], arguments: argparse.Namespace) -> dic
     load.connect()
     load.run(arguments.warmup)
     load.reset()
-    cpu = [cpu_s(pid) for pid in pids]
+    cpu = [cpu_s(pid) for pid in pids] if sys.platform == "linux" else []
     own = time.process_time()
     seconds = load.run(arguments.seconds)
     operations = max(1, load.operations)
@@ -360,7 +361,7 @@ def _measured(load: Load, pids: list[int], arguments: argparse.Namespace) -> dic
               "requests_per_frame": round(load.requests / max(1, load.frames), 1),
               "longest_gap_ms": round(load.longest_gap * 1000, 1),
               "load_cpu_us_per_op": round((time.process_time() - own) / operations * 1e6, 2)}
-    if pids:
+    if cpu:
         used = [(cpu_s(pid) - before) / operations * 1e6 for pid, before in zip(pids, cpu)]
         result["node_cpu_us_per_op"] = round(sum(used), 2)
         result["leader_cpu_us_per_op"] = round(used[load.endpoint.servers.index(load.leader)], 2)
