@@ -50,7 +50,7 @@ class WheelTest(unittest.TestCase):
         with tarfile.open(self.folder / f"raftnet-{VERSION}.tar.gz") as archive:
             names = {each.name.partition("/")[2] for each in archive
                      if each.isfile() and ".egg-info/" not in each.name}
-        self.assertEqual(names - {"PKG-INFO", "MANIFEST.in", "setup.cfg"}, set(self.tracked))
+        self.assertEqual(names - {"PKG-INFO", "setup.cfg"}, set(self.tracked))
 
     def test_the_links_of_the_installed_manual_resolve(self):
         root = str(self.folder / "unpacked")
