@@ -33,6 +33,11 @@ if not os.environ.get("RAFTNET_TESTS_ENVIRONMENT"):     # a test may set them fo
 
 def load_tests(loader, _, pattern):
     """The suite, for `python3 -m unittest`."""
+    import logging
+
     from tests.secondcore import OnTwoCores  # not for the programs among the tests
+    # Async tests run in asyncio's debug mode, which reports each slow step of a busy machine.
+    logging.getLogger("asyncio").addFilter(
+        lambda record: record.msg != "Executing %s took %.3f seconds")
     here = os.path.dirname(os.path.abspath(__file__))
     return OnTwoCores(loader.discover(here, pattern or "test*.py", os.path.dirname(here)))
