@@ -7,8 +7,11 @@ In the background of a script SIGINT is ignored, and would be by every process t
 interrupt. So it is not here.
 
 A developer's own cluster and credential in the environment must not reach the tests.
+
+Some tests open hundreds of connections, so macOS's limit of 256 descriptors is raised to Linux's.
 """
 
+import contextlib
 import os
 import signal
 import sys
@@ -29,6 +32,12 @@ if not os.environ.get("RAFTNET_TESTS_ENVIRONMENT"):     # a test may set them fo
     for _name in ("RAFTNET_SERVERS", "RAFTNET_URL", "RAFTNET_SECRET_FILE"):
         os.environ.pop(_name, None)
     os.environ["RAFTNET_TESTS_ENVIRONMENT"] = "cleared"
+
+with contextlib.suppress(ImportError, ValueError):      # Windows; the hard limit is lower
+    import resource
+    _soft, _hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if 0 <= _soft < 1024:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (1024, _hard))
 
 
 def load_tests(loader, _, pattern):

@@ -5,7 +5,6 @@ The node runs in this thread, and its clock is stepped."""
 import logging
 import os
 import random
-import resource
 import socket
 import ssl
 import tempfile
@@ -21,7 +20,6 @@ from raftnet.security.credentials import Credential
 from raftnet.security.tls import Tls
 from raftnet.server.network.security import Security
 from raftnet.server.server import Server
-from raftnet.server.system.descriptors import allow_descriptors
 from raftnet.storage.disk import Disk
 from raftnet.storage.store import Store
 from raftnet.wire import greeting
@@ -301,10 +299,6 @@ class LimitsTest(StrangersCase):
         self.assertEqual([each.receive() for each in strangers[5:8]], [b""] * 3)
 
     def test_evictions_are_spread_over_time(self):
-        self.addCleanup(resource.setrlimit, resource.RLIMIT_NOFILE,
-                        resource.getrlimit(resource.RLIMIT_NOFILE))
-        if allow_descriptors(512) < 512:
-            self.skipTest("needs 512 file descriptors")
         strangers = self.listener._strangers
         strangers._slots = strangers._queued_max = 80
         for _ in range(160):
