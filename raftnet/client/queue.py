@@ -9,7 +9,7 @@ from typing import Unpack, overload
 from raftnet.client.blocking.job import Job
 from raftnet.client.blocking.stream import Stream
 from raftnet.client.calls import (dequeues, enqueues, jobs, leases, queues, receives, schedules,
-                                  topics)
+                                  topics, workflows)
 from raftnet.client.calls import messages as by_id
 from raftnet.client.calls.queues import Moved
 from raftnet.client.consumer import Consumer
@@ -361,7 +361,10 @@ class Queue:
         """Send this queue's dead letters, the first `limit` of them or those with these `ids`, to
         the queue `to`, or each back to where it came from; returns how many. What is no dead letter
         moves with `to` alone."""
-        return self._perform(queues.redrive(self._caller, self._name, to, limit, ids))
+        move = queues.redrive(self._caller, self._name, to, limit, ids)
+        if to and not self._caller.client_state.resumed:
+            move = workflows.warning_of_steps(self._name, to, move)
+        return self._perform(move)
 
     # --- topics and schedules: each method returns whether it changed anything
 

@@ -17,9 +17,10 @@ from raftnet.client.workers.application import Application
 from raftnet.tasks.calls import Call, Operation, TaskOptions, listed, merged, read_body
 from raftnet.tasks.connection import Connection
 from raftnet.tasks.deployment import Deployment
+from raftnet.tasks.job import TaskJob, apps
 from raftnet.tasks.run import Definition, Hook, Run, active
 from raftnet.tasks.signatures import Signature
-from raftnet.tasks.task import AsyncTask, BaseTask, Task, TaskJob
+from raftnet.tasks.task import AsyncTask, BaseTask, Task
 
 if TYPE_CHECKING:
     from raftnet.tasks.testing import TestCluster
@@ -59,6 +60,7 @@ class App(Application):
         self._described: tuple[LeasedMessage | None, dict[str, Any] | None] = None, None
         self._task_queues = {name}
         self._deployment = Deployment(name)
+        apps[self] = None
 
     def __reduce__(self) -> str:
         """Let worker processes import the app, as they import a function."""
@@ -79,6 +81,10 @@ class App(Application):
     def client(self) -> Client:
         """The blocking client that the app uses."""
         return self.connection.client
+
+    def signature_of(self, task: str) -> Signature | None:
+        """Return the converter of a task's values, if the app has a task with this name."""
+        return self._definitions[task].signature if task in self._definitions else None
 
     # --- declaring
 
@@ -157,14 +163,14 @@ class App(Application):
     def testing(self) -> Iterator["TestCluster"]:
         """Replace the cluster with one in this process, whose time passes only in its `run`."""
         from raftnet.tasks.testing import TestCluster  # loads the nodes' state machine
-        earlier = self._given
+        earlier = self._given, self.event_loop
         with contextlib.closing(TestCluster(self)) as cluster:
-            self._given = cluster
+            self._given, self.event_loop = cluster, cluster.event_loop
             try:
                 self.deploy()
                 yield cluster
             finally:
-                self._given = earlier
+                self._given, self.event_loop = earlier
 
     # --- in a worker process
 
@@ -191,11 +197,12 @@ class App(Application):
 
     def __call__(self, message: LeasedMessage) -> object:
         run = self._run_of(message)
-        return run.call_async() if run.task.is_async else run.call()
+        return run.call_async() if run.task.is_async else run.call(self.event_loop)
 
     async def run_async(self, message: LeasedMessage) -> object:
         run = self._run_of(message)
-        return await (run.call_async() if run.task.is_async else asyncio.to_thread(run.call))
+        return await (run.call_async() if run.task.is_async
+                      else asyncio.to_thread(run.call, self.event_loop))
 
     def _run_of(self, message: LeasedMessage) -> Run:
         (described, body), self._described = self._described, (None, None)

@@ -1,18 +1,19 @@
 """Checkpoints: the stored steps of one job, and the transactions that need its lease.
 
-All entries are in one key, by kind and name. Every transaction has the condition `leased`, so a
-worker that has lost the lease can neither read nor write them. A failed transaction ends the run.
+Every transaction has the condition `leased`, so a worker that has lost the lease can neither read
+nor write the entries. A failed transaction ends the run. docs/internals/workflows.md lists the
+entries.
 """
 
 import contextlib
-import json
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NoReturn
 
 from raftnet.client import (
     ErrorCode,
+    KeyItem,
     LeasedMessage,
     MalformedError,
     RaftnetError,
@@ -21,15 +22,22 @@ from raftnet.client import (
     StateRefusedError,
     Status,
 )
-from raftnet.config import WireConfig
-from raftnet.tasks.calls import Operation, dumps
+from raftnet.client.values.storedsteps import (
+    VALUE_BYTES_MAX,
+    Entries,
+    Head,
+    JobKeys,
+    unread_results,
+    update,
+)
+from raftnet.tasks.calls import OPERATIONS_MAX, Operation
+from raftnet.tasks.parts import Writer, put
 
 DAY_S = 86_400
 DELAY_MAX_S = 30 * DAY_S
-KEPT_S = 90 * DAY_S
+RENEW_S = DAY_S         # keys that do not change are written again after so long
 FULL_WAIT_S = 60.0      # how long a step's result waits for memory, before the step is repeated
 _FULL_PAUSE_S = 0.5
-_BYTES_MAX = WireConfig().message_bytes_max
 _CLUSTER_LIMITS = ("keys_max", "dedup_ids_max", "kept_reply_bytes_max")     # not the job's fault
 
 
@@ -42,22 +50,31 @@ class Leaving(BaseException):
     Exception, so that `except Exception` does not catch it."""
 
 
+class Conflict(Exception):
+    """The further condition of a transaction was false, so nothing was changed."""
+
+
 class Checkpoints:
-    """The entries of one job, during one run. Any thread may use them.
+    """The entries of one job, during one run. Any thread may use them. An entry is replaced, and
+    never changed in place.
 
-    `failure` is the error of a failed transaction. `wait_s` is the time after which the job wants
-    to run again, unless one of the `awaited` children ends earlier."""
+    `failure` is the error with which the run ends, whatever the task catches."""
 
-    def __init__(self, message: LeasedMessage) -> None:
-        self.message = message
-        self.key = f"{message.queue}/steps/{message.id}"
+    _writer: Writer         # once the entries are read
+
+    def __init__(self, message: LeasedMessage, now: Callable[[], float]) -> None:
+        self.message, self.now = message, now
+        self.keys = JobKeys(message.queue, message.id)
         self.failure: Exception | None = None
-        self.wait_s: float | None = None
-        self.awaited: list[tuple[str, int]] = []        # children, as (queue, id)
-        self.open: set[str] = set()                     # the names of steps that are running
+        self.inbox: KeyItem | None = None       # as it was last read
         self.lock = threading.RLock()
-        self._entries: dict[str, Any] | None = None
-        self._names: set[str] = set()
+        self._entries: Entries | None = None
+        self._notes: list[Entries] = []         # changes that the next write includes
+        self._is_in_doubt = False               # a write may have been executed, or the lease lost
+
+    @property
+    def is_read(self) -> bool:
+        return self._entries is not None
 
     @property
     def is_used(self) -> bool:
@@ -65,78 +82,134 @@ class Checkpoints:
         return bool(self._entries)
 
     @property
-    def entries(self) -> dict[str, Any]:
+    def has_notes(self) -> bool:
+        return self.is_used and bool(self._notes)
+
+    @property
+    def entries(self) -> Entries:
         """The entries by name, which are read on first use."""
         if self._entries is None:
-            with self.lock:
+            with self.lock, self.guarded():
                 if self._entries is None:
-                    (item,) = self.execute([{"get": self.key}])
-                    self._entries = json.loads(item.value) if item else {}
+                    self._entries = self._read()
         return self._entries
 
-    @contextlib.contextmanager
-    def named(self, kind: str, name: str) -> Iterator[str]:
-        """Reserve a name for a step, sleep or gather, and yield the name of its entry. After an
-        exception the name is free again, so that the task can retry the step."""
-        if self.failure is not None or self.wait_s is not None:
-            raise Leaving
-        if not isinstance(name, str):
-            raise TaskError(f"the first argument of {kind} must be a name, not "
-                            f'{type(name).__name__}: write {kind}("name", ...)')
-        if name in self._names:
-            raise TaskError(f"the name {name!r:.100} is used twice: give each step, sleep and "
-                            "gather its own name, in a loop with the item's id")
-        self._names.add(name)
-        self.open.add(name)
+    def _read(self) -> Entries:
+        item, self.inbox = self.request([{"get": self.keys.steps}, {"get": self.keys.inbox}])
         try:
-            yield f"{kind} {name}"
-        except BaseException:
-            self._names.discard(name)
-            raise
-        finally:
-            self.open.discard(name)
+            head = Head.decode(item.value) if item else Head()
+            parts = list(self.message.client.kv_list(self.keys.part())) if head.parts else []
+            if head.parts:      # if the lease still holds, nobody has changed the parts
+                self.request([{"get": self.keys.inbox}])
+            entries = head.entries(parts)
+        except ValueError as error:
+            self.fail(TaskError(f"the stored steps cannot be read ({error}): to run all steps "
+                                f"again, delete the key {self.keys.steps} and redrive the job"))
+        if head.parts and self.now() - head.written > RENEW_S:
+            self.execute_all(put(key, value) for key, _, value in parts)
+            head = head._replace(written=int(self.now()))
+        self._writer = Writer(self.keys, head, entries)
+        return entries
 
-    def record(self, name: str, entry: object) -> None:
-        """Store the result of a step. If the nodes' memory is full, wait for room."""
-        with self.lock:
-            self.entries[name] = entry
-            end = time.monotonic() + FULL_WAIT_S
-            with self.guarded():
-                while True:
-                    try:
-                        self._execute([self._put()])
-                        return
-                    except RefusedError as error:
-                        if error.code != ErrorCode.FULL or time.monotonic() >= end:
-                            raise
-                    time.sleep(_FULL_PAUSE_S)
+    # --- writing
 
-    def _put(self) -> Operation:
-        """Return the operation that stores all entries."""
-        if len(value := dumps(self.entries)) > _BYTES_MAX:
-            raise RefusedError(ErrorCode.TOO_LARGE, "the stored results of this job are too large: "
-                               f"{len(value)} bytes (maximum: {_BYTES_MAX}); store the data "
-                               "elsewhere, and return its location")
-        return {"put": self.key, "value": value, "ttl": KEPT_S}
+    def note(self, changes: Entries) -> None:
+        """Change entries without a request. The next write stores them."""
+        update(self.entries, changes)
+        self._notes.append(changes)
 
-    def save(self, *operations: Operation) -> list[Any]:
-        """Store all entries in one transaction with these operations, and return their results."""
+    def note_for_later_runs(self, changes: Entries) -> None:
+        """Add entries to the next write, if there is one. This never blocks."""
+        self._notes.append(changes)
+
+    def save(self, changes: Entries, *operations: Operation, when: Operation | None = None,
+             folds: bool = False) -> list[Any]:
+        """Store the changes in one transaction with these operations, and return their results.
+        Raises Conflict unless the condition `when` holds."""
         with self.lock, self.guarded():
-            return self._execute([*operations, self._put()])[:-1]
+            return self._write(changes, list(operations), when, folds)
 
-    def execute(self, operations: list[Operation]) -> list[Any]:
+    def record(self, changes: Entries) -> None:
+        """Store the result of a step. If the nodes' memory is full, wait for room."""
+        with self.lock, self.guarded():
+            end = time.monotonic() + (0 if self.failure else FULL_WAIT_S)
+            while True:
+                try:
+                    self._write(changes, [], None, False)
+                    return
+                except RefusedError as error:
+                    if error.code != ErrorCode.FULL or time.monotonic() >= end:
+                        raise
+                time.sleep(_FULL_PAUSE_S)
+
+    def flush(self, *operations: Operation, folds: bool = False) -> None:
+        """Try to store the notes. A refusal does not end the run."""
+        with self.lock, contextlib.suppress(Leaving), self.guarded():
+            if self.is_used and (operations or self._notes or folds and self._writer.can_fold):
+                try:
+                    self._write({}, list(operations), None, folds)
+                except RefusedError as error:
+                    if not _is_without_effect(error):
+                        raise
+
+    def _write(self, changes: Entries, operations: list[Operation], when: Operation | None,
+               folds: bool) -> list[Any]:
+        entries, notes = self.entries, self._notes[:]
+        if "waits" in entries:
+            changes = {"waits": None} | changes
+        together: Entries = {}
+        for name, entry in (item for some in [*notes, changes] for item in some.items()):
+            together.pop(name, None)
+            together[name] = entry
+        if together.get("waits") == entries.get("waits"):       # else parts grow with each wake-up
+            together.pop("waits", None)
+        plan = self._writer.plan(together, operations, self.now(), folds)
+        for operation in plan.ahead:
+            self.request([operation])
+        found = self.request([*operations, *plan.operations], when)
+        self._writer.commit(plan)
+        update(entries, changes)
+        del self._notes[:len(notes)]
+        return found[:len(operations)]
+
+    def deletes(self) -> list[Operation]:
+        """Return the operations that delete the entries, and the results that they refer to."""
+        return [{"delete": self.keys.steps}, *self._writer.deletes(),
+                *({"delete": key} for key in unread_results(self.entries))]
+
+    # --- requests
+
+    def execute(self, operations: list[Operation], when: Operation | None = None) -> list[Any]:
         """Run a transaction, if the job still has its lease."""
         with self.guarded():
-            return self._execute(operations)
+            return self.request(operations, when)
 
-    def _execute(self, operations: list[Operation]) -> list[Any]:
-        if self.failure is not None:        # the entries may not be what the cluster has
+    def execute_all(self, operations: Iterable[Operation]) -> None:
+        """Run any number of puts and deletes, in several transactions if necessary."""
+        batch: list[Operation] = []
+        size = 0
+        for operation in operations:
+            more = len(operation.get("value", b""))
+            if len(batch) == OPERATIONS_MAX or size + more > VALUE_BYTES_MAX:
+                self.execute(batch)
+                batch, size = [], 0
+            batch.append(operation)
+            size += more
+        if batch:
+            self.execute(batch)
+
+    def request(self, operations: list[Operation], when: Operation | None = None) -> list[Any]:
+        """As `execute`, but raise the cluster's error. Call it inside `guarded`."""
+        if self._is_in_doubt:
             raise Leaving
         try:
-            return self.message.client.execute(operations, when=[{"leased": self.message}])
+            return self.message.client.execute(
+                operations, when=[{"leased": self.message}, *([when] if when else [])])
         except StateRefusedError as error:
             if error.status != Status.CONFLICT:
                 raise
+            if error.position:
+                raise Conflict from None
         raise StateRefusedError(Status.STALE, "the job's lease has ended, so this run stops and "
                                 "stores nothing: raise --lease if workers often stall")
 
@@ -146,18 +219,23 @@ class Checkpoints:
         try:
             yield
         except RaftnetError as error:
-            self.failure = self.failure or (TaskError(str(error)) if _is_final(error) else error)
-            raise Leaving from error
+            self._is_in_doubt |= not _is_without_effect(error)
+            self.fail(TaskError(str(error)) if _is_final(error) else error)
 
-    def wait(self, seconds: float, child: tuple[str, int] | None = None) -> NoReturn:
-        """Leave the function, and run again after this time or when that child has ended."""
-        with self.lock:
-            self.wait_s = min(round(seconds, 3), self.wait_s or DELAY_MAX_S)
-            self.awaited += [child] if child else []
-        raise Leaving
+    def fail(self, error: Exception) -> NoReturn:
+        """End the run with this error, unless it has an earlier one."""
+        self.failure = self.failure or error
+        raise Leaving from error
 
 
 def _is_final(error: RaftnetError) -> bool:
     return isinstance(error, MalformedError) or (
         isinstance(error, RefusedError) and error.code == ErrorCode.TOO_LARGE
         and error.limit not in _CLUSTER_LIMITS)
+
+
+def _is_without_effect(error: RaftnetError) -> bool:
+    """Return whether parallel steps can still be stored after this error."""
+    return isinstance(error, MalformedError) or isinstance(error, RefusedError) and (
+        error.code in (ErrorCode.TOO_LARGE, ErrorCode.FULL, ErrorCode.FORBIDDEN)
+        or error.status == Status.ABORTED)

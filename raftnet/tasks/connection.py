@@ -9,6 +9,7 @@ from collections.abc import AsyncGenerator, Callable
 from typing import Any, TypeVar
 
 from raftnet.client import AsyncClient, Client
+from raftnet.client.core.logs import warn
 
 Result = TypeVar("Result")
 _clients = weakref.WeakSet[Client]()
@@ -26,6 +27,7 @@ class Connection:
 
     def __init__(self, connect: Callable[[], Client]) -> None:
         self._connect = connect
+        self._warnings: set[str] = set()
         self._by_loop: dict[asyncio.AbstractEventLoop,
                             tuple[AsyncClient, AsyncGenerator[None, None]]] = {}
 
@@ -37,6 +39,20 @@ class Connection:
     def now(self) -> float:
         """Return the Unix time."""
         return time.time()
+
+    def warn_once(self, text: str) -> None:
+        """Log a warning, unless this connection has logged it before."""
+        if text not in self._warnings:
+            self._warnings.add(text)
+            warn(text)
+
+    def patience(self, place: str) -> float:
+        """Return the share of the usual time for which an await at this place may hold its job."""
+        return 1.0
+
+    def note_interrupted(self, place: str) -> bool:
+        """Note that a job was suspended during such an await, and return whether to warn."""
+        return True
 
     async def awaited(self, request: Callable[[Client], Result]) -> Result:
         """Send a request with this event loop's AsyncClient, which has the methods of Client."""

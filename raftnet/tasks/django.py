@@ -16,6 +16,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 import django
+from asgiref.sync import async_to_sync, iscoroutinefunction
 from django.apps import apps
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
@@ -24,11 +25,12 @@ from django.db import connections
 from raftnet.client import JobError, LeasedMessage, Outcome
 from raftnet.client.values.checks import milliseconds
 from raftnet.client.values.endings import TASK_CALLERS, ending_after, is_request
+from raftnet.client.values.storedsteps import KEPT_S
 from raftnet.errors import MalformedError, RefusedError
 from raftnet.tasks import values
 from raftnet.tasks.app import App
 from raftnet.tasks.calls import Call, Operation, dumps, read_body
-from raftnet.tasks.checkpoints import DELAY_MAX_S, KEPT_S
+from raftnet.tasks.checkpoints import DELAY_MAX_S
 from raftnet.tasks.run import Definition, Run
 from raftnet.tasks.signatures import Signature
 
@@ -165,6 +167,23 @@ def _result(task: Any, id: int, record: Record, status: Any, value: object = Non
     return result
 
 
+def _write_result(result: Any) -> Record:
+    task = result.task
+    return {"id": result.id, "task": task.module_path, "args": result.args, "kwargs": result.kwargs,
+            "django": {"backend": result.backend, "priority": task.priority,
+                       "run_after": task.run_after and task.run_after.timestamp(),
+                       "sent": result.enqueued_at and result.enqueued_at.timestamp()}}
+
+
+def _read_result(data: Record) -> Any:
+    """Return a step's TaskResult as `enqueue` has returned it."""
+    (queue, _, id), record = data["id"].rpartition(":"), _new_record(data)
+    return _result(_task(queue, record), int(id), record, Status.READY)
+
+
+values.add_handle(base.TaskResult, _write_result, _read_result)
+
+
 def _note_error(record: Record, error: BaseException) -> None:
     record["errors"] = [*record["errors"], {
         "exception_class_path": f"{type(error).__module__}.{type(error).__qualname__}",
@@ -194,7 +213,7 @@ class _Delivery:
             if error is not self._run.store.failure or is_request(error):
                 self._fail(error)
             raise
-        if self._run.with_ack and self._run.store.wait_s is None:
+        if self._run.with_ack and not self._run.progress.waits:
             self._send(signals.task_finished, Status.SUCCESSFUL)
 
     def _perform(self, /, *args: Any, **kwargs: Any) -> object:
@@ -213,7 +232,9 @@ class _Delivery:
             args = (base.TaskContext(task_result=_result(task, message.id, record, Status.RUNNING)),
                     *args)
         try:
-            self._value = _plain(task.call(*args, **kwargs), f"the result of {task.module_path}")
+            value = (async_to_sync(self._run.loops.supervise)(task.acall(*args, **kwargs))
+                     if iscoroutinefunction(task.func) else task.call(*args, **kwargs))
+            self._value = _plain(value, f"the result of {task.module_path}")
         except Exception as error:      # noqa: BLE001  # a reason names the first frame's file
             trace = error.__traceback__
             while trace and f"{trace.tb_frame.f_globals.get('__name__')}.".startswith(_CALLERS):

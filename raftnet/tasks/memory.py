@@ -7,8 +7,17 @@ waits, so no request waits. Schedules do not tick, because the leader does that,
 import threading
 from typing import Any
 
-from raftnet.client import Client, Endpoint, EntryKind, JobError, RaftnetError
+from raftnet.client import (
+    Client,
+    Endpoint,
+    EntryKind,
+    JobError,
+    LeasedMessage,
+    RaftnetError,
+)
 from raftnet.client.calls.steps import Command, Question, result_of
+from raftnet.client.calls.workflows import remove_leftovers
+from raftnet.client.values.endings import ACK
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.machine.machine import Machine
 from raftnet.raft.entry import encode_entry
@@ -46,6 +55,11 @@ class MemoryClient(Client):
     def set_time(self, time_ms: int) -> None:
         """Move the clock forward."""
         self._apply(time_ms, [])
+
+    def sweep(self, message: LeasedMessage) -> None:
+        """Remove what a job has left behind if it has been acknowledged, as a pool does."""
+        if message._ending == ACK and not message.lost:
+            self._perform(remove_leftovers(self._caller, message.queue, [message.id]))
 
     def _apply(self, time_ms: int, bodies: list[bytes]) -> list[Any]:
         with self._applying:

@@ -7,19 +7,28 @@ at once. Any other job settles its message itself, in one transaction with all t
 import asyncio
 import contextlib
 import contextvars
-from collections.abc import Callable, Iterator, Mapping, Sequence
+import sys
+import threading
+from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
+from concurrent import futures
 from dataclasses import dataclass
 from types import CoroutineType
-from typing import Any
+from typing import TYPE_CHECKING, Any, ClassVar, NoReturn
 
 from raftnet.client import LeasedMessage, Outcome, RaftnetError
 from raftnet.client.values.endings import ending_after, is_request
 from raftnet.client.values.results import as_json
-from raftnet.tasks import children, tracing
+from raftnet.tasks import children, settling, tracing
 from raftnet.tasks.calls import Operation, merged
 from raftnet.tasks.checkpoints import Checkpoints, Leaving, TaskError
 from raftnet.tasks.connection import Connection
+from raftnet.tasks.events import Inbox
+from raftnet.tasks.loops import Loops
+from raftnet.tasks.progress import Progress
 from raftnet.tasks.signatures import Signature
+
+if TYPE_CHECKING:
+    from raftnet.tasks.commits import Commits
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +54,7 @@ class Definition:
     time_limit_s: float | None = None
 
 
-_POLL_S = 0.01
+UNCOMMITTED = "uncommitted "       # the prefix of an entry; see commits.py
 _NOTHING = contextlib.nullcontext()
 Hook = Callable[[RunningJob], contextlib.AbstractContextManager[Any]]
 active: contextvars.ContextVar["Run | None"] = contextvars.ContextVar("raftnet task", default=None)
@@ -57,15 +66,20 @@ class Run:
     `follow_ups` are the enqueues of `then`, and `with_ack` any other operations for the transaction
     that acknowledges the message."""
 
+    in_process: ClassVar[set["Run"]] = set()        # the runs that have not ended
+
     def __init__(self, task: Definition, message: LeasedMessage, body: dict[str, Any],
                  connection: Connection, hooks: Sequence[Hook],
                  known: Mapping[str, Definition]) -> None:
         self.task, self.message, self.body, self.connection = task, message, body, connection
         self.known = known      # the app's tasks, by name
-        self.store = Checkpoints(message)
+        self.store = Checkpoints(message, connection.now)
+        self.progress, self.inbox = Progress(self.store), Inbox(self.store)
+        self.loops = Loops(self.progress, self.inbox, connection)
         self.follow_ups: list[Operation] = []
         self.with_ack: list[Operation] = []
         self._hooks = hooks
+        self._commits: Commits | None = None
         self._parent = body["parent"] if isinstance(body.get("parent"), str) else None
         self._args, self._kwargs = task.signature.decode_arguments(body["args"], body["kwargs"])
 
@@ -76,18 +90,37 @@ class Run:
         return RunningJob(self.body["task"], message.id, message.queue, message.deliveries,
                           int(tick) if is_time else None)
 
-    def call(self) -> object:
+    def warn_once(self, text: str) -> None:
+        """Log a warning about the task's code, once in each worker process."""
+        self.connection.warn_once(f"task {self.body['task']}: {text}")
+
+    def watching_commits(self, entry: str) -> contextlib.AbstractContextManager[Any]:
+        """Return the context of a step. Its value is true if the step needs a later commit."""
+        if self._commits is None and "django.db" in sys.modules:
+            from raftnet.tasks.commits import Commits
+            self._commits = Commits(self.store)
+        return _NOTHING if self._commits is None else self._commits.watching(entry)
+
+    def fail_uncommitted(self, entry: str) -> NoReturn:
+        """Reject the job, because a stored step's writes may be lost."""
+        self.store.fail(TaskError(
+            f"the step {entry.removeprefix(UNCOMMITTED)!r:.60} is stored, but its database "
+            "transaction was rolled back or never reported a commit: move transaction.atomic into "
+            "the step, and rename the step to run it again"))
+
+    def call(self, event_loop: Callable[[], asyncio.AbstractEventLoop] | None = None) -> object:
         """Run a plain task. Returns the result if the pool has to acknowledge the message."""
         if self._parent and self._drop_orphan():
             return None
         value, token = None, active.set(self)
+        self.in_process.add(self)
+        self.loops.thread = threading.get_ident()
         try:
             with self._surroundings():
                 try:
                     value = self.task.function(*self._args, **self._kwargs)
                     if type(value) is CoroutineType:    # a plain decorator hides an async function
-                        with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
-                            value = runner.run(value)
+                        value = _complete(self.loops.supervise(value), event_loop and event_loop())
                 except BaseException as error:  # noqa: BLE001  # raised again unless it is Leaving
                     self._raise_unless_leaving(error)
                 self._raise_failure()
@@ -96,6 +129,8 @@ class Run:
             self._fail(error)
             raise
         finally:
+            self.progress.has_returned = True
+            self.in_process.discard(self)
             active.reset(token)
 
     async def call_async(self) -> object:
@@ -103,16 +138,20 @@ class Run:
         if self._parent and await asyncio.to_thread(self._drop_orphan):
             return None
         value, token = None, active.set(self)
+        self.in_process.add(self)
         try:
             with self._surroundings(), self._stopping():
-                value = await self.task.function(*self._args, **self._kwargs)
-            while self.store.wait_s is not None and self.store.open:
-                await asyncio.sleep(_POLL_S)        # else a parallel step would be repeated
+                value = await self.loops.supervise(self.task.function(*self._args, **self._kwargs))
             return self._end(value) if self._is_plain else await asyncio.to_thread(self._end, value)
         except (Exception, SystemExit) as error:
             await asyncio.to_thread(self._fail, error)
             raise
+        except asyncio.CancelledError:      # the time limit
+            if self.store.is_used:
+                await asyncio.to_thread(settling.prepare_retry, self.store, self.inbox)
+            raise
         finally:
+            self.in_process.discard(self)
             active.reset(token)
 
     @property
@@ -151,11 +190,17 @@ class Run:
             # The pool would acknowledge the message without them.
             raise RuntimeError("a task with steps or follow-ups called sys.exit(): return instead"
                                ) from error
-        rest: BaseException | None = error
-        if isinstance(error, BaseExceptionGroup) and error.subgroup(Leaving):      # a TaskGroup
-            rest = error.split(Leaving)[1]
-        if rest is not None and not isinstance(rest, Leaving):
-            raise rest
+        if self.progress.waits or self.store.failure:
+            # Leaving may cancel branches. If a TaskGroup raises it together with a failure, the
+            # task's handlers have not seen that failure, so it is left to the next run.
+            if isinstance(error, Leaving | asyncio.CancelledError | futures.CancelledError):
+                return
+            if isinstance(error, BaseExceptionGroup) and error.subgroup(Leaving):
+                return
+        elif isinstance(error, Leaving):
+            raise RuntimeError("the task has awaited a step or wait of a run that has ended: do "
+                               "not share their asyncio tasks between jobs") from error
+        raise error
 
     def _raise_failure(self) -> None:
         """Raise the error of a failed checkpoint, even if the task or a hook has caught it."""
@@ -164,19 +209,22 @@ class Run:
 
     def _end(self, value: object) -> object:
         self._raise_failure()
-        if self.store.wait_s is not None:
+        if self._commits is not None:
             with self._stopping():
-                children.release(self.store)
+                for entry in self._commits.finish():
+                    self.fail_uncommitted(entry)
+        if self.progress.waits:
+            with self._stopping():
+                settling.suspend(self.store, self.inbox, self.progress.waits)
             return None
         result = self._encoded(value) if self.message.is_job else None
         if self._is_plain:
             return result
         with self._stopping(), self.store.guarded():
             request = children.take_request(self.message) if self._parent else []
-            found = self.store.execute([
+            found = settling.succeed(self.store, self.inbox, [
                 *request, {"ack": self.message, "result": result}, *self.with_ack,
-                *merged(self.follow_ups),
-                *([{"delete": self.store.key}] if self.store.is_used else [])])
+                *merged(self.follow_ups)])
             children.wake(self.message, found[0] if request else None)
         return None
 
@@ -195,6 +243,9 @@ class Run:
         message, retries = self.message, self.task.retries
         if message.settled or isinstance(error, SystemExit) and error.code in (0, None):
             return
+        if self._commits is not None:
+            self._commits.finish()      # the job keeps its own reason, and a retry finds the entry
+        settling.prepare_retry(self.store, self.inbox)
         verb, delay_s, reason = ending_after(error, with_place=True)
         is_last = (verb == "nack" and retries is not None and message.deliveries > retries
                    and not is_request(error) and error is not self.store.failure)
@@ -205,3 +256,14 @@ class Run:
                        else message.nack(delay_s, reason))
             if self._parent and outcome == Outcome.DEAD_LETTERED:
                 children.wake(message, message.client.execute(children.take_request(message))[0])
+
+
+def _complete(coroutine: Coroutine[Any, Any, object],
+              loop: asyncio.AbstractEventLoop | None) -> object:
+    """Run a coroutine on the worker's loop, which may be running in another thread."""
+    if loop is None:
+        with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
+            return runner.run(coroutine)
+    if loop.is_running():
+        return asyncio.run_coroutine_threadsafe(coroutine, loop).result()
+    return loop.run_until_complete(coroutine)

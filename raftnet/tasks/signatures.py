@@ -1,11 +1,13 @@
 """Converts the arguments and the result of a function by its annotations."""
 
+import contextlib
 import functools
 import inspect
 import operator
 import sys
 import typing
 from collections import abc
+from types import FunctionType, NoneType
 from typing import Any
 
 from raftnet.tasks.values import FORWARDREF, converter, resolve
@@ -17,7 +19,7 @@ class Signature:
     """Each annotation is resolved at its first use, when forward references have been defined."""
 
     def __init__(self, function: abc.Callable[..., Any], name: str):
-        self._function, self._name = function, name
+        self._function, self.name = function, name
         self._plan = functools.lru_cache(256)(self._make_plan)
         self._result = functools.cache(lambda writing: converter(
             result_annotation(function), f"the result of {name}", writing))
@@ -50,20 +52,25 @@ class Signature:
         try:
             bound = signature.bind(*range(count), **{name: name for name in names})
         except TypeError as error:
-            head = f"{self._name}({', '.join(signature.parameters)})"
+            head = f"{self.name}({', '.join(signature.parameters)})"
             raise TypeError(f"the arguments do not fit {head}: {error!s:.200}; correct the call"
                             ) from None
         found: dict[Any, _Convert] = {}
         for name, keys in bound.arguments.items():
             parameter = signature.parameters[name]
             hint = _resolved(self._function, parameter.annotation)
-            convert = converter(hint, f"the argument {name!r} of {self._name}", writing)
+            convert = converter(hint, f"the argument {name!r} of {self.name}", writing)
             found |= dict.fromkeys(keys if isinstance(keys, tuple | dict) else [keys], convert)
         return [found[index] for index in range(count)], [(name, found[name]) for name in names]
 
 
 def result_annotation(function: Any) -> Any:
     """Return the type of what any callable returns, after awaiting it; Any if it is unknown."""
+    if type(function) is FunctionType and not vars(function):       # the usual step, for speed
+        with contextlib.suppress(Exception):    # since Python 3.14, this evaluates annotations
+            hint = function.__annotations__.get("return", Any)
+            if hint is None or isinstance(hint, type):
+                return NoneType if hint is None else hint
     inner = _innermost(function)
     if isinstance(typing.get_origin(inner) or inner, type):
         return inner

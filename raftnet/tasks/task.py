@@ -1,76 +1,20 @@
-"""Task and AsyncTask, which `@app.task` returns, and TaskJob, their handle on an enqueued call."""
+"""Task and AsyncTask, which `@app.task` returns."""
 
 import copy
 import functools
 from collections.abc import Callable, Coroutine
-from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Any, Generic, ParamSpec, Protocol, Self, TypeVar, Unpack
+from typing import Any, Generic, ParamSpec, Self, TypeVar, Unpack
 
-from raftnet.client import Client, Job, JobProgress
+from raftnet.client import Client
 from raftnet.client.values.checks import milliseconds, queue_name
-from raftnet.client.values.times import Time
 from raftnet.tasks import tracing
 from raftnet.tasks.calls import Call, Options
-from raftnet.tasks.connection import Connection
+from raftnet.tasks.job import Connected, TaskJob
 from raftnet.tasks.signatures import Signature
 
 Parameters = ParamSpec("Parameters")
 Result = TypeVar("Result")
-Result_co = TypeVar("Result_co", covariant=True)
-
-
-class Connected(Protocol):
-    """An App, as far as its tasks need it."""
-
-    @property
-    def connection(self) -> Connection: ...
-
-
-@dataclass(frozen=True)
-class TaskJob(Generic[Result_co]):
-    """An enqueued call. `task.job(id)` finds it again."""
-
-    queue: str
-    id: int
-    _app: Connected = field(repr=False, compare=False)
-    _signature: Signature | None = field(repr=False, compare=False)
-
-    def state(self) -> str:
-        """Return "pending", "done", "failed", or "unknown" if nothing is stored about the job."""
-        return self._of(self._app.connection.client).state()
-
-    def result(self, timeout_s: Time | None = None) -> Result_co:
-        """Wait for the job and return its result. Raises JobError if the job failed, is unknown, or
-        is still pending after `timeout_s`."""
-        return self._restored(self._of(self._app.connection.client).result(timeout_s))
-
-    def progress(self) -> JobProgress:
-        """Return the attempt and the last failure of a pending job."""
-        return self._of(self._app.connection.client).progress()
-
-    def cancel(self) -> bool:
-        """Remove the job's message. Returns False if the job is running or has ended."""
-        return self._of(self._app.connection.client).cancel()
-
-    async def astate(self) -> str:
-        """`state` for asyncio."""
-        return await self._app.connection.awaited(lambda client: self._of(client).state())
-
-    async def aresult(self, timeout_s: Time | None = None) -> Result_co:
-        """`result` for asyncio."""
-        return self._restored(await self._app.connection.awaited(
-            lambda client: self._of(client).result(timeout_s)))
-
-    async def acancel(self) -> bool:
-        """`cancel` for asyncio."""
-        return await self._app.connection.awaited(lambda client: self._of(client).cancel())
-
-    def _of(self, client: Client) -> Job:
-        return client.queue(self.queue).job(self.id)
-
-    def _restored(self, data: Any) -> Any:
-        return data if self._signature is None else self._signature.decode_result(data)
 
 
 class BaseTask(Generic[Parameters, Result]):

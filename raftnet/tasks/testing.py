@@ -5,6 +5,7 @@ import contextlib
 import contextvars
 import inspect
 import time as wall
+from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, TypeVar
@@ -35,9 +36,21 @@ class TestCluster(Connection):
         self._app = app
         self._began = wall.time()
         self._loop = asyncio.Runner(loop_factory=asyncio.new_event_loop)    # of all async tasks
+        self._interrupted = Counter[str]()
 
     def now(self) -> float:
         return self._began + self._memory.time_ms / 1000
+
+    def event_loop(self) -> asyncio.AbstractEventLoop:
+        return self._loop.get_loop()
+
+    def patience(self, place: str) -> float:
+        """A heartbeat beside a sleep of a week would otherwise cost a test more than an hour."""
+        return 1 / (1 + self._interrupted[place]) ** 2
+
+    def note_interrupted(self, place: str) -> bool:
+        self._interrupted[place] += 1
+        return self._interrupted[place] == 1
 
     async def awaited(self, request: Callable[[Client], Result]) -> Result:
         return request(self._memory)
@@ -81,9 +94,13 @@ class TestCluster(Connection):
 
     def _has_tasks(self, queue: str) -> bool:
         """Return whether to serve a queue: one of the app's, or one that `using` has named."""
-        return queue in self._app.queues or any(
-            not first.origin and read_body(first.message)
-            for first in self.client.queue(queue).inspect(1)[1])
+        if queue in self._app.queues:
+            return True
+        if found := any(not first.origin and read_body(first.message)
+                        for first in self.client.queue(queue).inspect(1)[1]):
+            self.warn_once(f"this test runs the jobs of the queue {queue!r}, but a pool would not "
+                           f"serve it: add app.configure({queue!r})")
+        return found
 
     def _run_job(self, message: LeasedMessage, raises: bool) -> None:
         try:
@@ -100,6 +117,7 @@ class TestCluster(Connection):
         else:
             if not message.settled:
                 message.ack(value)
+        self._memory.sweep(message)
 
 
 def _settle(message: LeasedMessage, ending: Ending) -> None:

@@ -26,6 +26,7 @@ from zoneinfo import ZoneInfo
 
 SCALARS: dict[str, type] = {
     kind.__name__: kind for kind in (UUID, Decimal, datetime, date, timedelta, Path, bytes)}
+HANDLES: dict[str, type] = {}       # see add_handle
 DEPTH_MAX = 100         # fixed, so that a worker's stack has room for whatever was enqueued
 # annotationlib.Format.FORWARDREF: an undefined name must not hide the other annotations.
 FORWARDREF = 3 if sys.version_info >= (3, 14) else None
@@ -53,6 +54,27 @@ def encode(value: Any, annotation: Any, what: str) -> Any:
 def decode(data: Any, annotation: Any, what: str) -> Any:
     """Return the new value that this JSON stands for; raise TypeError if it does not fit."""
     return converter(annotation, what, writing=False)(data)
+
+
+def encode_by_class(value: Any, what: str, depth: int = 0) -> Any:
+    """Return a value that has no annotation as plain JSON, with each part's class as its type."""
+    if depth > DEPTH_MAX:
+        raise TypeError(f"{what} is nested more than {DEPTH_MAX} levels deep, or in a cycle; "
+                        "flatten the value")
+    inner = functools.partial(encode_by_class, what=what, depth=depth + 1)
+    if type(value) in (list, tuple, set, frozenset):
+        return list(map(inner, value))
+    if isinstance(value, dict):
+        keys = [key if type(key) is str else json.dumps(key) for key in map(inner, value)]
+        if len(set(keys)) < len(keys):
+            raise TypeError(f"{what}: two keys of {_show(value)} are equal in JSON; rename one")
+        return dict(zip(keys, map(inner, value.values()), strict=True))
+    return encode(value, Path if isinstance(value, Path) else type(value), what)
+
+
+def add_handle(kind: type, write: abc.Callable[[Any], Any], read: abc.Callable[[Any], Any]) -> None:
+    """Give a JSON form to a class that refers to a job. Its other attributes need not arrive."""
+    HANDLES[kind.__name__], _FORMS[kind] = kind, (write, read, dict)
 
 
 def converter(annotation: Any, what: str, writing: bool) -> abc.Callable[[Any], Any]:
@@ -128,6 +150,8 @@ def _compare(sent: Any, back: Any, place: _Place) -> None:
         same, twins = sent == back, {item: item for item in back}
         pairs = ((item, item, twins[item]) for item in sent)
     elif hasattr(kind, "__dataclass_fields__"):
+        if kind in HANDLES.values():
+            return
         same, pairs = True, ((field.name, getattr(sent, field.name), getattr(back, field.name))
                              for field in dataclasses.fields(sent))
     else:

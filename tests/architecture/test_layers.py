@@ -149,7 +149,8 @@ FLOORS = {
 }
 # The only modules that import more than the standard library; a package stands for its modules.
 _DJANGO = {"django", "django_tasks"}
-THIRD_PARTY = {"raftnet.tasks.django": _DJANGO, "tests.tasks.djangoshop": _DJANGO,
+THIRD_PARTY = {"raftnet.tasks.django": _DJANGO | {"asgiref"}, "raftnet.tasks.commits": _DJANGO,
+               "tests.tasks.djangoshop": _DJANGO,
                "tests.tasks.long_django": _DJANGO, "tests.tasks.long_pydantic": {"pydantic"}}
 # Parts that must not know time, chance, threads, sockets or the system.
 PURE = {

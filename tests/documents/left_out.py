@@ -14,6 +14,7 @@ DOCUMENTS = {
     "internals/peers.md": "tests/wire compares its tables and examples",
     "sqs.md": "needs the SDKs: long_with_examples.py and long_with_celery.py in web/sqs run it",
     "tasks.md": "needs FastAPI and pytest: tasks/long_manual.py runs it",
+    "workflows.md": "needs FastAPI and pytest: tasks/long_manual.py runs it",
     "tutorial.md": "needs an installed wheel: long_tutorial.py runs it",
     "workers.md": "workers/test_programs.py and systems/long_frameworks.py run its programs",
     "machines.md": "long_fourmachines.py runs it, on hosts of an emulated network",

@@ -6,7 +6,18 @@ from typing import assert_type
 from uuid import UUID, uuid4
 
 from raftnet import App
-from raftnet.tasks import Call, JobError, TaskJob, agather, astep, current, gather, step
+from raftnet.tasks import (
+    Call,
+    JobError,
+    TaskJob,
+    agather,
+    areceive,
+    astep,
+    current,
+    gather,
+    receive,
+    step,
+)
 
 app = App("shop")
 
@@ -42,6 +53,8 @@ def results() -> None:
     assert_type(gather("all", [price.bind(1)]), list[Decimal])
     assert_type(gather("all", [price.bind(1)], errors=True), list[Decimal | JobError])
     assert_type(step("id", uuid4), UUID)
+    assert_type(receive("ids", list[UUID], timeout="1h"), list[UUID])
+    assert_type(price.job(1).send("ids", []), bool)
     assert_type(current().attempt, int)
     app.enqueue([price.bind(1), mail.bind("ada")])
     with app.testing() as cluster:
@@ -53,6 +66,7 @@ async def awaited_results() -> None:
     assert_type(await (await price.aenqueue(1)).aresult(), Decimal)
     assert_type(await (await mail.using(keep="1d").aenqueue("ada")).aresult(), UUID)
     assert_type(await agather("all", [fetch.bind("url")]), list[bytes])
+    assert_type(await areceive("total", Decimal), Decimal)
     assert_type(await astep("page", fetch, "url"), bytes)
 
 

@@ -98,6 +98,32 @@ class Cases:
             self.assertRegex(self.reason(), r"^KeyError: \S+ \(\S*djangoshop/tasks.py:\d+\)$")
             self.assert_notes(*FAILURE)
 
+    def test_a_step_whose_writes_are_rolled_back_makes_a_dead_letter(self):
+        tasks.sql("create table if not exists orders (id)")
+        insert = "/* new */ INSERT into orders values (1)"
+        task = tasks.atomic.using(backend="retrying")
+        for text, how, rows in ((insert, "commits", 1), (insert, "callback fails", 1),
+                                ("select 'insert' from orders", "sleeps", 0),
+                                (insert, "sleeps", None), (insert, "fails", None),
+                                ("with a as (select 1) delete from orders", "catches", None)):
+            with self.subTest(text, how=how):
+                tasks.sql("delete from orders")
+                self.finished(task.enqueue(text, how), "FAILED" if rows is None else "SUCCESSFUL")
+                self.assertEqual(len(tasks.sql("select * from orders")), rows or 0)
+                if rows is None:
+                    self.assertRegex(self.reason(), "^the step 'save' .* rolled back .* again$")
+                self.assert_notes(*(FAILURE if rows is None else SUCCESS),
+                                  *["started RUNNING"] * (how == "fails"))
+
+    def test_a_failed_step_does_not_repeat_its_neighbour(self):
+        self.finished(tasks.pay_and_mail.using(backend="retrying").enqueue())
+        self.assert_notes(*SUCCESS, "started RUNNING", "paid")
+
+    def test_an_enqueue_can_be_a_step(self):
+        id = self.finished(tasks.delegate.enqueue()).return_value
+        self.assertEqual(tasks.double.get_result(id).return_value, 8)
+        self.assert_notes(*SUCCESS * 2)
+
     def test_retries(self):
         retrying = tasks.flaky.using(backend="retrying")
         result = self.finished(retrying.enqueue(2))
@@ -220,6 +246,13 @@ class InMemoryTest(Cases, unittest.TestCase):
             self.assertIs(self.finished(tasks.query.enqueue()).return_value, True)
             self.assertFalse(transaction.get_rollback())
         connection.close()
+
+    def test_the_transaction_of_a_test_case_hides_no_rollback_and_causes_no_dead_letter(self):
+        self.addCleanup(connection.close)
+        with transaction.atomic():
+            for how, status in (("commits", "SUCCESSFUL"), ("sleeps", "FAILED")):
+                self.finished(tasks.atomic.enqueue(f"create table {how} (id)", how), status)
+            self.assertEqual(connection.run_on_commit, [])
 
     def test_times_without_time_zones(self):
         with override_settings(USE_TZ=False):

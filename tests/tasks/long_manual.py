@@ -1,4 +1,4 @@
-"""The programs of tasks.md, with FastAPI, Pillow, pytest and OpenTelemetry, which .ci/run installs.
+"""The programs of tasks.md and workflows.md, with FastAPI, Pillow, pytest and OpenTelemetry.
 
     python -m unittest tests.tasks.long_manual
 """
@@ -17,7 +17,7 @@ from tests.documents.terminal import Terminal
 from tests.systems.long_frameworks import LIMIT_S, WORK, ProjectCase
 from tools.processes import HOST, wait_until
 
-BLOCKS = blocks.read("raftnet/docs/tasks.md")
+BLOCKS = [*blocks.read("raftnet/docs/tasks.md"), *blocks.read("raftnet/docs/workflows.md")]
 FILES = {name[1]: block.text for block in BLOCKS if (name := re.match(r"# (\w+\.py)", block.text))}
 ORDER = """
 import pathlib, shop
@@ -102,7 +102,7 @@ class ManualTest(ProjectCase):
 
     def test_the_tests_pass_without_a_cluster(self):
         ended = self.python("-m", "pytest", "-q", RAFTNET_SERVERS="not an address")
-        self.assertIn("3 passed", ended.stdout)
+        self.assertIn("4 passed", ended.stdout)
 
     def test_the_shop_on_real_nodes(self):
         mail = socketserver.TCPServer((HOST, 0), MailServer)
@@ -126,8 +126,9 @@ class ManualTest(ProjectCase):
     def test_the_other_examples(self):
         terminal = self.enterContext(Terminal())
         terminal.take(blocks.Step("raftnet cluster", None), "tasks.md")
-        self.start_pool("pictures:app", self.folder,
-                        self.variables | {"RAFTNET_SERVERS": terminal.servers})
+        for app in ("pictures:app", "payments:app"):
+            self.start_pool(app, self.folder,
+                            self.variables | {"RAFTNET_SERVERS": terminal.servers})
         for block in BLOCKS:
             if block.language == blocks.CONSOLE:
                 terminal.read(block)

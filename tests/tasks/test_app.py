@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import functools
+import itertools
 import json
 import subprocess
 import sys
@@ -23,6 +24,7 @@ from raftnet.tasks import App, Reject, asleep, current, gather, sleep, then
 from tests.sharding.stores import clusters_of
 from tools.processes import ROOT
 
+_NUMBERS = itertools.count()
 TRACE = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 
 
@@ -34,6 +36,14 @@ class AppCase(unittest.TestCase):
         self.note = self.app.task(name="note")(lambda value=None: self.seen.append(value))
         self.cluster = self.enterContext(self.app.testing())
         self.client = self.cluster.client
+
+    def start(self, function, **options):
+        """Enqueue a new task without arguments."""
+        return self.app.task(name=f"task {next(_NUMBERS)}")(function).using(**options).enqueue()
+
+    def leftovers(self):
+        """Return all keys except the results of jobs."""
+        return [key for key in self.client.kv if "/jobs/" not in key]
 
     def messages(self, queue="shop"):
         return self.client.queue(queue).inspect(2000, state="all")[1]
@@ -111,6 +121,7 @@ class OptionsTest(AppCase):
         note.using(group=7).enqueue("first")
         note.using(group="7", priority=7).enqueue("second")
         note.using(priority=1).enqueue("urgent")
+        self.app.configure("shop/slow")
         note.using(ttl=1, delay=1, queue="shop/slow").enqueue("other queue")
         self.assertEqual(*[note.using(dedup="a").enqueue("once") for _ in range(2)])
         self.cluster.run("59m")

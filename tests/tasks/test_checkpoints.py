@@ -67,6 +67,8 @@ class FaultCase(AppCase):
 
 class CrashTest(FaultCase):
     def family(self, count):
+        for queue in ("shop/0", "shop/1"):
+            self.app.configure(queue)
         child = self.app.task(name="child")(lambda number: self.seen.append(current().id) or number)
 
         @self.app.task
@@ -105,7 +107,8 @@ class CrashTest(FaultCase):
                 self.seen.append("killed")
                 raise Killed
 
-        with mock.patch("raftnet.tasks.children.OPERATIONS_MAX", 2):
+        with (mock.patch("raftnet.tasks.children.OPERATIONS_MAX", 2),
+              mock.patch.object(checkpoints, "OPERATIONS_MAX", 2)):
             with self.before_requests(kill), self.assertRaises(Killed):
                 self.cluster.run()
             self.cluster.run("2m")
@@ -132,6 +135,7 @@ class CrashTest(FaultCase):
             sleep("long", "100d")
             self.seen.append("woken")
 
+        self.app.configure("shop/held")
         held = self.note.using(queue="shop/held")
         self.client.queue("shop/held").configure(rate="1/d")
         job = self.app.task(name="parent")(
@@ -173,7 +177,8 @@ class StallTest(FaultCase):
                 with self.assertRaisesRegex(StateRefusedError, "lease has ended"):
                     cluster.run()
                 self.assertEqual(cluster.queued(), [stalling.bind(action)])
-                self.assertEqual(self.client.kv[f"shop/steps/{job.id}"], '{"step first": [0]}')
+                self.assertEqual(self.client.kv_get(f"shop/steps/{job.id}").json(),
+                                 {"step first": [0], "time step first": mock.ANY})
 
     def test_a_stalled_worker_does_not_begin_a_finished_job_again(self):
         task = self.app.task(name="once")(lambda: step("note", self.seen.append, "step"))
@@ -264,6 +269,7 @@ class FailedCheckpointTest(FaultCase):
         self.cluster.run(10, raises=False)
         self.assertEqual(job.state(), "pending")
         small.purge()
+        self.app.configure("full")
         self.cluster.run("1m")
         self.assertEqual((job.state(), self.seen), ("done", ["next"]))
 

@@ -167,6 +167,31 @@ class Workflows:
     def test_an_expired_child_ends_the_wait(self):
         self.assertRegex(self.result(tasks.watches.enqueue(self.log, "expired")), "shop: expired$")
 
+    def test_an_event_wakes_its_job_or_times_out(self):
+        paid, unpaid = tasks.order.enqueue(3600), tasks.order.enqueue(0.05)
+        self.assertIsNone(self.result(unpaid))
+        self.until(lambda: "waiting" in paid.progress().text)
+        bill = tasks.Bill(uuid4(), Decimal("1.10"))
+        self.assertEqual([asyncio.run(paid.asend("unread")), paid.send("paid", bill),
+                          paid.send("paid", bill), unpaid.send("paid", bill)],
+                         [True, True, False, False])
+        self.assertEqual((self.result(paid), self.new_keys()), (bill, ["jobs", "jobs"]))
+
+    def test_a_job_that_returns_from_its_first_line_leaves_no_key(self):
+        job = tasks.returns_early.enqueue(self.log)
+        self.until(lambda: "waiting" in job.progress().text)
+        self.assertGreater(len(self.new_keys()), 3)     # with parts
+        self.client.kv[f"{self.log}/on"] = ""
+        self.assertTrue(job.send("wake"))
+        self.assertEqual(self.result(job), "early")
+        del self.client.kv[f"{self.log}/on"]
+        self.until(lambda: self.new_keys() == ["jobs"])
+
+    def test_an_async_task_under_a_plain_decorator_has_the_loop_of_its_process(self):
+        jobs = [task.enqueue() for task in (tasks.count_loops, tasks.decorated) * 3]
+        self.events()
+        self.assertEqual([job.result(0) for job in jobs], [1] * 6)
+
     def test_a_job_beyond_a_size_limit_is_a_dead_letter_at_once(self):
         for where, events in (("step", []), ("result", ["continued"]), ("then", ["continued"])):
             with self.subTest(where):
@@ -177,6 +202,7 @@ class Workflows:
 class InMemoryTest(Workflows, unittest.TestCase):
     def setUp(self):
         self.cluster = self.enterContext(app.testing())
+        self.enterContext(mock.patch.object(logging.getLogger("raftnet"), "disabled", True))
         super().setUp()
 
     def until(self, condition):

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import logging
 import os
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -20,6 +21,7 @@ from raftnet.tasks import (
     children,
     current,
     gather,
+    receive,
     sleep,
     step,
     then,
@@ -34,6 +36,7 @@ SHORT = "50ms"
 def check_often():
     """The setup of real pools, so that a parent soon notices a child that cannot wake it."""
     children.CHECK_S_MIN = 0.2
+    logging.getLogger("raftnet").disabled = True
 
 
 def note(log, event):
@@ -210,3 +213,30 @@ def large_step(log: str) -> list[int]:
         return "x" * 500_000
 
     return [len(step("large", when_on)), *map(int, gather("one", [square.bind(3)]))]
+
+
+@app.task
+def order(timeout: float) -> Bill | None:
+    with contextlib.suppress(TimeoutError):
+        return receive("paid", Bill, timeout=timeout)
+
+
+@app.task
+def returns_early(log: str) -> str:
+    if is_on(log):
+        return "early"
+    for name in "ab":
+        step(name, str, name * 600_000)
+    return receive("wake")
+
+
+_loops = set()
+
+
+@app.task
+async def count_loops() -> int:
+    _loops.add(asyncio.get_running_loop())
+    return len(_loops)
+
+
+decorated = app.task(name="decorated")(lambda: count_loops())

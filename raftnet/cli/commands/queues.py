@@ -303,7 +303,7 @@ def _say_what_remains(client: Client, name: str, output: Output) -> None:
     "number of messages moved.", _QUEUE_NEEDED,
     argument("--to", metavar="QUEUE", default="",
              help="move the messages to this queue instead, including messages that did not come "
-             "from another queue"),
+             "from another queue; workflows run their stored steps again there"),
     one_of(argument("-n", dest="count", metavar="COUNT", type=kinds.positive,
                     help="move only the first COUNT messages (default: all)"),
            argument("--id", dest="ids", metavar="ID", nargs="+",

@@ -12,4 +12,5 @@ class AsyncJob(JobBase):
     result = awaited(Job.result)
     outcome = awaited(Job.outcome)
     progress = awaited(Job.progress)
+    send = awaited(Job.send)
     cancel = awaited(Job.cancel)

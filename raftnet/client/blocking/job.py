@@ -31,6 +31,11 @@ class Job(JobBase):
         ended, or if the cluster does not answer within a second."""
         return self._client._perform(self._progress())
 
+    def send(self, name: str, value: object = None) -> bool:
+        """Store an event for the `receive` of the job's task: a JSON value, or its encoded bytes.
+        Returns False if the job has ended, already has this event, or has stored its timeout."""
+        return self._client._perform(self._send(name, value))
+
     def cancel(self) -> bool:
         """Remove the job's message, so that the job fails with the reason "cancelled". Returns
         False, and changes nothing, if the job is running or has ended."""

@@ -4,13 +4,15 @@ import math
 from collections.abc import Callable
 from typing import Any
 
-from raftnet.client.calls import enqueues, keys, messages
+from raftnet.client.calls import enqueues, keys, messages, workflows
 from raftnet.client.calls.state import CallerState
 from raftnet.client.calls.steps import Command, Question, Steps
 from raftnet.client.core.clocks import clock
-from raftnet.client.values.checks import check_ids, milliseconds
+from raftnet.client.values.checks import check_ids, message_data, milliseconds
 from raftnet.client.values.options import Delay, Tag
+from raftnet.client.values.payloads import json_data, read_json
 from raftnet.client.values.results import JobOutcome, JobProgress, read_result
+from raftnet.client.values.storedsteps import JobKeys
 from raftnet.client.values.times import Time
 from raftnet.errors import JobError, MalformedError, NoAnswerError, RefusedError
 from raftnet.wire import jobs, listings
@@ -81,6 +83,12 @@ class JobBase:
         except (NoAnswerError, RefusedError):
             return JobProgress()
         return JobProgress.of(page.messages[0], page.now_ms) if page.messages else JobProgress()
+
+    def _send(self, name: str, value: object) -> Steps[bool]:
+        data = message_data(value if isinstance(value, bytes) else json_data(None, value), "event")
+        if data is value:
+            json_data(None, read_json(data, "the event"))       # refuses NaN too
+        return workflows.send_event(self._client._caller, JobKeys(self._queue, self.id), name, data)
 
     def _cancel(self) -> Steps[bool]:
         return not (yield from messages.cancel(self._client._caller, self._name, self.id)).failed

@@ -17,7 +17,8 @@ from raftnet.errors import ErrorCode, MalformedError, RaftnetError, RefusedError
 FULL_DELAY_S = 2.0          # before a job is retried that failed because the nodes' memory is full
 _PATH_BYTES_MAX = 80        # two paths must leave room for the exception in a reason
 # The modules whose frames lie between a worker and a task's function.
-TASK_CALLERS = ("raftnet.", "asyncio.threads.", "concurrent.futures.thread.", "contextlib.")
+TASK_CALLERS = ("raftnet.", "asyncio.threads.", "concurrent.futures.thread.", "contextlib.",
+                "asyncio.base_events.", "concurrent.futures._base.")
 
 Verb = Literal["ack", "nack", "release", "reject"]
 

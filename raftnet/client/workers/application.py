@@ -1,6 +1,7 @@
 """Application: a set of tasks that a worker pool serves in place of one function."""
 
 from abc import ABC, abstractmethod
+from collections.abc import Callable
 from typing import Any
 
 from raftnet.client.core.endpoint import Endpoint
@@ -9,6 +10,9 @@ from raftnet.client.values.receipts import LeasedMessage
 
 class Application(ABC):
     """The methods of raftnet.tasks.App that a worker process calls."""
+
+    # Returns the process's event loop, for a coroutine that a plain task has returned.
+    event_loop: Callable[[], Any] | None = None
 
     @property
     @abstractmethod

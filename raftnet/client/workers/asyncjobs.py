@@ -8,6 +8,7 @@ process. Those tasks are not cancelled here, because they may serve a connection
 import asyncio
 import contextlib
 import contextvars
+import functools
 import os
 import sys
 import threading
@@ -74,12 +75,12 @@ class AsyncJobs:
         self._begin = begin
         self._finish = finish
         self._runner = asyncio.Runner(loop_factory=_loop_of_imports)
-        self._loop = self._runner.get_loop()
+        self.loop = self._runner.get_loop()
         self._running: set[asyncio.Task[None]] = set()
         self._owners = weakref.WeakKeyDictionary[Any, int]()        # task -> delivery
         self._is_tracking = False       # whether the tasks and processes of jobs are noted
         if time_limit_s is not None or threads is not None:
-            self._loop.set_default_executor(_Executor(threads, _EXECUTOR))
+            self.loop.set_default_executor(_Executor(threads, _EXECUTOR))
 
     def serve(self, function: Function, received: Iterator[Any]) -> None:
         """Start a task for each message. The loop keeps running between jobs."""
@@ -88,11 +89,11 @@ class AsyncJobs:
                 if value == PROBE:
                     self._channel.send(Blocker(self._find_blocker()))
                 else:
-                    self._loop.call_soon_threadsafe(start, value)
-            self._loop.call_soon_threadsafe(self._loop.stop)
+                    self.loop.call_soon_threadsafe(start, value)
+            self.loop.call_soon_threadsafe(self.loop.stop)
 
         def start(message: LeasedMessage) -> None:
-            task = self._loop.create_task(self._run(message, function))
+            task = self.loop.create_task(self._run(message, function))
             self._running.add(task)
             task.add_done_callback(end)
 
@@ -107,14 +108,14 @@ class AsyncJobs:
         start_thread(read, ())
         while True:
             try:
-                return self._loop.run_forever()
+                return self.loop.run_forever()
             except (SystemExit, KeyboardInterrupt):     # in a task; the job that awaits it fails
                 if self._channel.is_forked:
                     raise
 
     def run_one(self, message: LeasedMessage, coroutine: Awaitable[object]) -> None:
         """Run the coroutine that a plain function has returned."""
-        self._loop.run_until_complete(self._run(message, lambda _: coroutine))
+        self.loop.run_until_complete(self._run(message, lambda _: coroutine))
 
     def close(self) -> None:
         """Cancel the remaining tasks and close the loop."""
@@ -128,7 +129,8 @@ class AsyncJobs:
         limit = asyncio.timeout(self._begin(STARTED_ASYNC, message))
         if limit.when() is not None and not self._is_tracking:
             self._is_tracking = True
-            self._loop.set_task_factory(self._create_task)
+            self.loop.set_task_factory(
+                functools.partial(self._create_task, self.loop.get_task_factory()))
             sys.addaudithook(_note_process)
         with contextlib.suppress(TimeoutError):
             async with limit:
@@ -140,9 +142,10 @@ class AsyncJobs:
             await asyncio.sleep(_POLL_S)
         self._finish(message, value, error, TIME_LIMIT if limit.expired() else None)
 
-    def _create_task(self, loop: asyncio.AbstractEventLoop, coroutine: Any,
+    def _create_task(self, earlier: Any, loop: asyncio.AbstractEventLoop, coroutine: Any,
                      **options: Any) -> asyncio.Task[Any]:
-        task = asyncio.Task(coroutine, loop=loop, **options)
+        task = (earlier(loop, coroutine, **options) if earlier
+                else asyncio.Task(coroutine, loop=loop, **options))
         if (job := _current.get()) is not None:
             self._owners[task] = job.delivery
             job.add(task)
@@ -151,8 +154,8 @@ class AsyncJobs:
     def _find_blocker(self) -> int:
         """Return the delivery number of the job that blocks the loop, or 0."""
         has_run = threading.Event()
-        self._loop.call_soon_threadsafe(has_run.set)
-        task = None if has_run.wait(_BLOCKED_S) else asyncio.current_task(self._loop)
+        self.loop.call_soon_threadsafe(has_run.set)
+        task = None if has_run.wait(_BLOCKED_S) else asyncio.current_task(self.loop)
         return 0 if task is None else self._owners.get(task, 0)
 
 

@@ -28,6 +28,7 @@ from raftnet.client.workers.intake import Intake, Replacement, Spawn
 from raftnet.client.workers.log import PoolLog
 from raftnet.client.workers.pacing import Pacing
 from raftnet.client.workers.process import Job
+from raftnet.client.workers.sweeping import Sweeping
 from raftnet.config import MachineConfig
 from raftnet.errors import ErrorCode, RaftnetError, RefusedError
 from raftnet.wire.queuecommands import Setting
@@ -49,6 +50,7 @@ class Settling:
     def __init__(self, cluster: Cluster, log: PoolLog, spawn: Spawn, intake: Intake,
                  gathering: Gathering | None = None, pacing: Pacing | None = None) -> None:
         self.completed = 0          # jobs whose messages were acknowledged
+        self.sweeping = Sweeping(cluster)
         self._cluster = cluster
         self._log = log
         self._spawn = spawn
@@ -202,7 +204,10 @@ class Settling:
                 backoff = backoffs[message.queue]
                 delay_s = backoff and min(
                     backoff[0] << min(message.deliveries - 1, _DOUBLINGS_MAX), backoff[1]) / 1000
-            self.completed += verb == "ack" and job.outcome == Outcome.DONE
+            if verb == "ack" and job.outcome == Outcome.DONE:
+                self.completed += 1
+                if job.task:
+                    self.sweeping.add(message)
             self._unlogged.remove(job)
             self._log_job(job, delay_s)
             self._intake.settled(message.queue)

@@ -376,8 +376,10 @@ class Supervisor:
             while self._tasks:
                 await asyncio.wait(self._tasks)
             await self._tracebacks.finish()
+            await self._settling.sweeping.finish()
         except asyncio.CancelledError:
             self._tracebacks.abandon()
+            self._settling.sweeping.abandon()
             await self._cluster.close(0.0)
             raise
         await self._cluster.close()

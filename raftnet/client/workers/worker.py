@@ -152,6 +152,8 @@ class _Worker:
         self._signals = isolation.SignalCounter() if startup.log_levels is not None else None
         self._signals_before: dict[int, int] = {}       # by the delivery number of a running job
         self._async_jobs: AsyncJobs | None = None
+        if self._app is not None:
+            self._app.event_loop = lambda: self._on_loop().loop
 
     def run(self, is_async: bool) -> None:
         if is_async:

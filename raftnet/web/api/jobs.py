@@ -1,7 +1,8 @@
-"""The route that returns the state and the result of a job."""
+"""The routes that return the state and the result of a job, and send it an event."""
 
 from raftnet.report.jsonforms import printable, text_object
 from raftnet.web.api import answers
+from raftnet.web.api.bodies import read_document
 from raftnet.web.api.call import Call
 from raftnet.web.api.parameters import WAIT, read_id
 from raftnet.web.api.routes import Answer, Route
@@ -40,10 +41,29 @@ async def get_job(call: Call) -> Response:
                   "or the message was enqueued without ?keep=", state=state)
 
 
+async def send_event(call: Call) -> Response:
+    """Store the body as an event for the job's `receive`."""
+    job_id = read_id(call.names["id"].decode(errors="replace"))
+    if not call.request.body.strip():
+        raise Problem(400, "the body is empty: send the event's value as JSON, or null")
+    await read_document(call)
+    # An Idempotency-Key covers only one command. A retry is safe without it, and gets 409.
+    call.client, call.has_key = call.service.client, False
+    if not await call.queue.job(job_id).send(call.name("event"), bytes(call.request.body)):
+        raise Problem(409, f"job {job_id} does not accept the event: the job is not in this queue, "
+                      "already has an event with this name, or has stopped waiting for it")
+    return Response(204)
+
+
 ROUTES = (
     Route("GET", "/queues/{queue}/jobs/{id}", get_job, "get the result of a job",
           {200: Answer("the job is done: its result", ANY_BYTES | as_json(ref("Job"))),
            202: Answer("the job is pending", LINES | as_json(ref("Job")), ("Progress",)),
            404: "the job is unknown", 409: "the job failed, for the reason in `reason`"},
           (WAIT._replace(text="maximum time to wait for the job to end"),)),
+    Route("POST", "/queues/{queue}/jobs/{id}/events/{event}", send_event,
+          "send an event to a workflow",
+          {204: "the event is stored",
+           409: "the job has ended, already has this event, or has stopped waiting for it"},
+          body="the event's value as JSON"),
 )

@@ -20,6 +20,7 @@ _PARTS: dict[str, tuple[str, Schema]] = {
     "queue": ("the queue name, 1 to 255 arbitrary bytes; write a slash as %2F", _NAME),
     "key": ("the key, 1 to 255 arbitrary bytes; slashes need no escaping", _NAME),
     "topic": ("the topic, 1 to 255 arbitrary bytes; write a slash as %2F", _NAME),
+    "event": ("the name that the workflow passes to `receive`; write a slash as %2F", _NAME),
     "name": ("the schedule's name, 1 to 255 arbitrary bytes; write a slash as %2F", _NAME),
     "id": ("the id that the enqueue returned",
            {"type": "integer", "minimum": 1, "maximum": U64_MAX}),

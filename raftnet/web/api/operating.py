@@ -63,7 +63,8 @@ ROUTES = (
     Route("POST", "/queues/{queue}/redrive", redrive,
           "move the dead letters in this queue back to their original queues",
           _line("the number of messages moved"),
-          (Parameter("to", str, "move the messages to this queue instead", SHORT),
+          (Parameter("to", str, "move the messages to this queue instead, where workflows run "
+                     "their stored steps again", SHORT),
            Parameter("limit", _number,
                      "maximum number of messages to move, from the front of the queue", _NUMBER),
            IDS._replace(text="move only the messages with these ids, such as `3,17`"))),

@@ -38,7 +38,8 @@ RULES = {name: rule for rule, names in {
         "DELETE /queues/{queue}/topics/{topic}", "PUT /queues/{queue}/schedules/{name}",
         "DELETE /queues/{queue}/schedules/{name}", "POST /queues/{queue}/cancel",
         "POST /queues/{queue}/promote", "DELETE /queues/{queue}/messages/{id}",
-        "POST /queues/{queue}/schedules/{name}/run"),
+        "POST /queues/{queue}/schedules/{name}/run",
+        "POST /queues/{queue}/jobs/{id}/events/{event}"),
     Rule(Role.ADMIN): (
         "PUT /cluster/members/{address}", "DELETE /cluster/members/{address}",
         "POST /cluster/leader", "POST /cluster/snapshot"),

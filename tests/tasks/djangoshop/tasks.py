@@ -1,13 +1,14 @@
 """Django tasks. They and their signals leave notes in the queue shop/notes."""
 
 import asyncio
+import contextlib
 import functools
 import os
 import signal
 import sys
 
 import django
-from django.db import connection
+from django.db import connection, transaction
 from django.utils.safestring import mark_safe
 
 from raftnet.tasks import Reject, Retry, asleep, astep, sleep, step
@@ -104,3 +105,46 @@ def query():
 @task
 def is_imported(module):
     return module in sys.modules
+
+
+def sql(text):
+    with connection.cursor() as cursor:
+        return cursor.execute(text).fetchall()
+
+
+@task(takes_context=True)
+def atomic(context, text, how):
+    with contextlib.suppress(ZeroDivisionError), transaction.atomic():
+        if how == "callback fails":
+            transaction.on_commit(lambda: 1 / 0)
+        step("save", sql, text)
+        if how == "sleeps":
+            sleep("inside", 0.01)
+        if how in ("fails", "catches") and context.attempt == 1:
+            raise OSError if how == "fails" else ZeroDivisionError
+    sleep("after", 0.01)
+
+
+@task(takes_context=True)
+async def pay_and_mail(context):
+    has_failed = asyncio.Event()
+
+    async def pay():
+        note("paid")
+        await has_failed.wait()
+        await asyncio.sleep(0.01)
+
+    async def mail():
+        has_failed.set()
+        return 1 / (context.attempt - 1)
+
+    async with asyncio.TaskGroup() as group:
+        group.create_task(astep("pay", pay))
+        group.create_task(astep("mail", mail))
+
+
+@task
+def delegate():
+    result = step("ask", double.enqueue, 4)
+    sleep("nap", 0.01)
+    return result.id

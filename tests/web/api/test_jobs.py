@@ -44,6 +44,27 @@ class QueueCase(NodesCase):
         self.assertTrue(answer.detail.isprintable(), answer.detail)
 
 
+class Events(QueueCase):
+    async def test_the_first_event_of_a_name_is_stored(self):
+        for headers in ({}, {"idempotency_key": '"hook"'}):
+            id = await self.queue.enqueue("job")
+            path = f"{self.path}/jobs/{id}/events/a%2F%C3%A9"
+            self.assertEqual([(await self.ask("POST", path, body, **headers)).status
+                              for body in (b'{"total": 1.10}', b"2")], [204, 409])
+            self.assertEqual((await self.client.kv_get(f"{self.name}/events/{id}/a/é")).value,
+                             b'{"total": 1.10}')
+
+    async def test_a_refused_event_changes_nothing(self):
+        path = f"{self.path}/jobs/{await self.queue.enqueue('job')}/events/"
+        for name, body, text in (("a", b"", "or null"), ("a", b"{", "invalid JSON"),
+                                 ("a", b"NaN", "float"), ("a", b"[" * 100_000, "invalid JSON"),
+                                 ("%FF", b"1", "event's name"), ("a" * 250, b"1", "event's name")):
+            await self.assert_refused("POST", path + name, body, text)
+        await self.queue.purge()
+        await self.assert_refused("POST", path + "a", b"1", "not in this queue", 409)
+        self.assertEqual(await self.client.kv_page(f"{self.name}/"), (False, []))
+
+
 class Groups(QueueCase):
     async def test_every_kind_of_enqueue_takes_a_group_and_a_keep_time(self):
         ids = []

@@ -1,0 +1,120 @@
+"""Requests about a workflow from outside its run: sending it an event, removing the keys that it
+has left, and moving it to another queue (docs/internals/workflows.md)."""
+
+import contextlib
+import os
+from collections.abc import Sequence
+
+from raftnet.client.calls import keys, messages
+from raftnet.client.calls.execute import execute
+from raftnet.client.calls.queues import Moved
+from raftnet.client.calls.state import CallerState
+from raftnet.client.calls.steps import Steps
+from raftnet.client.core.logs import warn
+from raftnet.client.values.checks import queue_name, to_bytes
+from raftnet.client.values.storedsteps import KEPT_S, Head, JobKeys, unread_results
+from raftnet.errors import RefusedError
+from raftnet.wire.commands import Status
+from raftnet.wire.jobs import JOB_QUEUE_BYTES_MAX
+from raftnet.wire.listings import Query
+
+_EMPTY_INBOX_S = 600    # the life of an inbox whose sender has stored no event
+_OPERATIONS_MAX = 1000
+
+
+def send_event(caller: CallerState, job: JobKeys, name: str, data: bytes) -> Steps[bool]:
+    """Store an event, and wake the job in the same transaction if it waits for that event.
+
+    The transaction requires that the inbox still has the value from before the message was seen.
+    The job changes that value when it starts to wait, and deletes it when it succeeds."""
+    key = job.event(name)
+    query = Query(queue_name(job.queue), messages.STATES["all"], job.id, body_bytes_max=0)
+    while True:
+        inbox = yield keys.get(job.inbox, None)
+        found = (yield from messages.read_page(query)).messages
+        if not found or found[0].origin:
+            return False
+        when: list[dict] = [{"kv": key, "absent": True}]
+        if inbox is None:       # "absent" would also be true after the job's end
+            when.append({"kv": job.inbox, "absent": True})
+            operations: list[dict] = [
+                {"put": job.inbox, "json": {"id": os.urandom(8).hex()}, "ttl": _EMPTY_INBOX_S}]
+        else:
+            when.append({"kv": job.inbox, "equals": inbox.value})
+            operations = [{"put": key, "value": data, "ttl": KEPT_S},
+                          {"put": job.inbox, "value": inbox.value, "ttl": KEPT_S}]
+            state = inbox.json()
+            if (name in state.get("waits", ()) and found[0].state == "delayed"
+                    and found[0].deliveries == state["attempts"]):      # else it is in a backoff
+                operations.append({"promote": job.queue, "ids": [job.id]})
+        try:
+            yield from execute(caller, operations, when)
+            if inbox is not None:
+                return True
+        except RefusedError as error:
+            if error.status not in (Status.CONFLICT, Status.ABORTED):
+                raise
+            if error.status == Status.CONFLICT and getattr(error, "position", None) == 0:
+                return False
+
+
+def remove_leftovers(caller: CallerState, queue: str, ids: Sequence[int]) -> Steps[None]:
+    """Delete the steps and events of jobs that have been acknowledged."""
+    jobs = [JobKeys(queue, id) for id in ids]
+    found = yield from _existing(caller, [job.steps for job in jobs])
+    found |= yield from _existing(caller, [job.inbox for job in jobs])
+    for job in jobs:
+        if job.steps not in found and job.inbox not in found:
+            continue
+        yield from execute(caller, [{"delete": job.inbox}], None)       # first: it stops senders
+        item = yield keys.get(job.steps, None)
+        parts = yield from _listed(job.part())
+        events = yield from _listed(f"{job.inbox}/")
+        names: list[str | bytes] = [job.steps, *(key for key, _, _ in parts + events)]
+        with contextlib.suppress(ValueError):
+            names += unread_results(Head.decode(item.value).entries(parts)) if item else []
+        for at in range(0, len(names), _OPERATIONS_MAX):
+            yield from execute(
+                caller, [{"delete": name} for name in names[at:at + _OPERATIONS_MAX]], None)
+
+
+def warning_of_steps(queue: bytes, to: str, move: Steps[Moved]) -> Steps[Moved]:
+    """Move messages to the queue `to`, with a warning if they come from a queue with workflows.
+    Steps and events are stored under a job's queue, so they do not move with it."""
+    found = []
+    with contextlib.suppress(RefusedError):     # an older cluster, or a token with fewer rights
+        page = yield from messages.read_page(Query(
+            queue, messages.STATES["ready"], limit=_OPERATIONS_MAX, body_bytes_max=0))
+        for origin in {each.origin or queue for each in page.messages} - {queue_name(to)}:
+            for kind in (b"/steps/", b"/events/") if len(origin) <= JOB_QUEUE_BYTES_MAX else ():
+                found += (yield keys.page(origin + kind, b"", 1, None))[1]
+    if (moved := (yield from move)) and found:
+        warn(f"workflows that move to the queue {to!r} run their stored steps again, and lose "
+             "their events: redrive them to their original queue instead")
+    return moved
+
+
+def _existing(caller: CallerState, names: list[str]) -> Steps[set[str]]:
+    """Return the keys that exist. One read is enough if no key lies in their range."""
+    first, last = to_bytes(min(names)), to_bytes(max(names))
+    _, items = yield keys.page(os.path.commonprefix([first, last]), first[:-1], 1, None)
+    if not items or items[0][0] > last:
+        return set()
+    try:
+        found = yield from execute(caller, [{"get": name} for name in names], None)
+        return {name for name, item in zip(names, found, strict=True) if item}
+    except RefusedError as error:
+        if len(names) == 1 or error.status not in (Status.REPLY_FULL, Status.LIMIT):
+            raise
+    half = len(names) // 2
+    some = yield from _existing(caller, names[:half])
+    return some | (yield from _existing(caller, names[half:]))
+
+
+def _listed(prefix: str) -> Steps[list[tuple[bytes, int, bytes]]]:
+    found: list[tuple[bytes, int, bytes]] = []
+    more = True
+    while more:
+        more, items = yield keys.page(prefix, found[-1][0] if found else b"", keys.KEYS_PAGE, None)
+        found += items
+    return found

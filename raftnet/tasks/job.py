@@ -1,0 +1,115 @@
+"""TaskJob, the handle on an enqueued call, and its JSON form."""
+
+import weakref
+from dataclasses import dataclass, field
+from typing import Any, Generic, Protocol, TypeVar
+
+from raftnet.client import Client, Job, JobProgress
+from raftnet.client.values.times import Time
+from raftnet.tasks import values
+from raftnet.tasks.calls import dumps
+from raftnet.tasks.connection import Connection
+from raftnet.tasks.run import active
+from raftnet.tasks.signatures import Signature
+
+Result_co = TypeVar("Result_co", covariant=True)
+
+
+class Connected(Protocol):
+    """An App, as far as its tasks need it."""
+
+    name: str
+
+    @property
+    def connection(self) -> Connection: ...
+
+    def signature_of(self, task: str) -> Signature | None: ...
+
+
+apps = weakref.WeakKeyDictionary[Connected, None]()     # all of this process, oldest first
+
+
+@dataclass(frozen=True)
+class TaskJob(Generic[Result_co]):
+    """An enqueued call. `task.job(id)` finds it again."""
+
+    queue: str
+    id: int
+    _app: Connected = field(repr=False, compare=False)
+    _signature: Signature | None = field(repr=False, compare=False)
+
+    def state(self) -> str:
+        """Return "pending", "done", "failed", or "unknown" if nothing is stored about the job."""
+        return self._of(self._app.connection.client).state()
+
+    def result(self, timeout_s: Time | None = None) -> Result_co:
+        """Wait for the job and return its result. Raises JobError if the job failed, is unknown, or
+        is still pending after `timeout_s`."""
+        _warn_inside_task("result", timeout_s)
+        return self._restored(self._of(self._app.connection.client).result(timeout_s))
+
+    def progress(self) -> JobProgress:
+        """Return the attempt and the last failure of a pending job."""
+        return self._of(self._app.connection.client).progress()
+
+    def cancel(self) -> bool:
+        """Remove the job's message. Returns False if the job is running or has ended."""
+        return self._of(self._app.connection.client).cancel()
+
+    def send(self, name: str, value: object = None) -> bool:
+        """Store an event for the job's `receive`, and wake the job. Returns False if the job has
+        ended, already has an event with this name, or has stored that event's timeout."""
+        return self._of(self._app.connection.client).send(name, _event(name, value))
+
+    async def asend(self, name: str, value: object = None) -> bool:
+        """`send` for asyncio."""
+        data = _event(name, value)
+        return await self._app.connection.awaited(lambda client: self._of(client).send(name, data))
+
+    async def astate(self) -> str:
+        """`state` for asyncio."""
+        return await self._app.connection.awaited(lambda client: self._of(client).state())
+
+    async def aresult(self, timeout_s: Time | None = None) -> Result_co:
+        """`result` for asyncio."""
+        _warn_inside_task("aresult", timeout_s)
+        return self._restored(await self._app.connection.awaited(
+            lambda client: self._of(client).result(timeout_s)))
+
+    async def acancel(self) -> bool:
+        """`cancel` for asyncio."""
+        return await self._app.connection.awaited(lambda client: self._of(client).cancel())
+
+    def _of(self, client: Client) -> Job:
+        return client.queue(self.queue).job(self.id)
+
+    def _restored(self, data: Any) -> Any:
+        return data if self._signature is None else self._signature.decode_result(data)
+
+
+def _warn_inside_task(method: str, timeout_s: Time | None) -> None:
+    if timeout_s != 0 and (run := active.get()) is not None:
+        run.warn_once(f"{method}() occupies a worker while it waits, and blocks the pool if all "
+                      "workers do that: use gather to wait for other jobs")
+
+
+def _event(name: str, value: object) -> bytes:
+    return dumps(values.encode_by_class(value, f"the event {name!r:.100}"))
+
+
+def _write(job: TaskJob[Any]) -> dict[str, Any]:
+    return {"app": job._app.name, "task": job._signature and job._signature.name,
+            "queue": job.queue, "id": job.id}
+
+
+def _read(data: dict[str, Any]) -> TaskJob[Any]:
+    """Of several apps with one name, prefer the one that has the task, and then the newest."""
+    found = sorted(apps, key=lambda app: (
+        app.name == data["app"], app.signature_of(data["task"]) is not None))[::-1]
+    if not found or found[0].name != data["app"]:
+        raise LookupError(f"this program has not imported the app {data['app']!r:.100}")
+    signatures = filter(None, (app.signature_of(data["task"]) for app in found))
+    return TaskJob(data["queue"], data["id"], found[0], next(signatures, None))
+
+
+values.add_handle(TaskJob, _write, _read)

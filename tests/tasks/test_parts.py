@@ -1,0 +1,98 @@
+"""The stored form of steps: its entries, its size, and its parts."""
+
+import itertools
+from unittest import mock
+
+from raftnet.tasks import Reject, TaskError, gather, parts, receive, sleep, step
+from tests.tasks.test_checkpoints import FaultCase
+
+
+class StoredFormTest(FaultCase):
+    def pages(self, count, size):
+        def page(number):
+            self.seen.append(number)
+            return "é\n" * (size // 4)
+
+        return sum(len(step(f"page {number}", page, number)) for number in range(count))
+
+    def stored(self, job):
+        return self.client.kv_get(f"shop/steps/{job.id}").json()
+
+    def test_it_has_the_times_and_the_waits(self):
+        job = self.start(lambda: [step("slow", self.client.set_time, self.client.time_ms + 2000),
+                                  sleep("nap", 5), receive("paid")])
+        self.cluster._began = 999.999
+        self.cluster.run(10)
+        self.assertEqual(self.stored(job), {
+            "step slow": [None], "time step slow": [1000, 2],
+            "sleep nap": 1007, "time sleep nap": [1002, 5],
+            "receive paid": {"until": None}, "time receive paid": [1007, None],
+            "waits": ["receive paid"]})
+
+    def test_ten_times_the_steps_write_at_most_twelve_times_the_bytes(self):
+        def written(count, size):
+            job = self.start(lambda: self.pages(count, size))
+            with mock.patch.object(self.client, "_send", wraps=self.client._send) as send:
+                self.cluster.run()
+            self.assertEqual((job.result(), self.leftovers()), (count * size // 2, []))
+            return sum(len(call.args[0].command) for call in send.call_args_list)
+
+        for count, size in ((100, 100), (30, 2000), (10, 10_000), (110, 5000)):
+            self.assertLessEqual(written(10 * count, size), 12 * written(count, size))
+
+    def test_parts_exist_only_above_16_kib_and_only_while_the_job_runs(self):
+        def reject():
+            raise Reject
+
+        for count, end in itertools.product((7, 30), (reject, lambda: sleep("nap", 5))):
+            self.client.kv.clear()
+            job = self.start(lambda count=count, end=end: [
+                self.pages(count, 2000), self.seen.append(len(self.leftovers()) > 1), end()])
+            self.cluster.run()
+            self.assertEqual((self.seen[-1], len(self.leftovers())), (count == 30, 1))
+            self.assertIn(f"step page {count - 1}", self.stored(job))
+
+    def test_large_results_of_children_survive_a_crash_before_any_request(self):
+        child = self.app.task(name="child")(lambda number: str(number) * 900_000)
+        for at in itertools.count(10):
+            job = self.start(lambda: [[(each[-1], len(each)) for each in gather(
+                "all", map(child.bind, range(5)))], sleep("nap", 1)][0])
+            was_killed = self.run_until_killed(at)
+            self.cluster.run("12m")
+            self.assertEqual(job.result(), [[digit, 900_000] for digit in "01234"])
+            self.client.kv_delete(f"shop/jobs/{job.id}")
+            self.assertEqual(list(self.client.kv), [])
+            if not was_killed:
+                break
+
+    def test_results_may_total_64_mib(self):
+        job = self.start(lambda: [self.seen.append(len(step(str(number), str, "x" * 1_048_000)))
+                                  for number in range(70)])
+        with self.assertRaisesRegex(TaskError, r"too large.*maximum: 67108864"):
+            self.cluster.run()
+        self.assertEqual((job.state(), len(self.seen)), ("failed", 64))
+
+    def test_children_beyond_the_limit_make_a_dead_letter(self):
+        child = self.app.task(name="child")(lambda: "x" * 1000)
+        self.start(lambda: gather("all", [child.bind()] * 9))
+        with (mock.patch.object(parts, "TOTAL_BYTES_MAX", 8000),
+              self.assertRaisesRegex(TaskError, "children are too large")):
+            self.cluster.run()
+
+    def test_parts_outlast_a_sleep_of_a_year(self):
+        job = self.start(lambda: [self.pages(3, 400_000), sleep("year", "365d")])
+        self.cluster.run("365d")
+        self.assertEqual((job.result(), self.seen), ([600_000, None], [0, 1, 2]))
+
+    def test_a_missing_part_makes_a_dead_letter_and_repeats_no_step(self):
+        job = self.start(lambda: [self.pages(3, 400_000), sleep("nap", 5)])
+        self.cluster.run()
+        del self.client.kv[f"shop/steps/{job.id}/p0"]
+        with self.assertRaisesRegex(TaskError, "a part has expired or was deleted"):
+            self.cluster.run(5)
+        self.assertEqual(self.seen, [0, 1, 2])
+
+    def test_an_early_return_also_removes_the_results_of_children(self):
+        job = self.start(lambda: self.seen or gather("all", [self.note.bind("done")]))
+        self.cluster.run()
+        self.assertEqual((job.result(), list(self.client.kv)), (["done"], [f"shop/jobs/{job.id}"]))
