@@ -13,6 +13,7 @@ import time
 
 from raftnet.client import Client, Queue
 from tests.tasks.crashtasks import chance, folder, record
+from tests.tasks.generated.onnodes import root_of
 
 BREAK = "RAFTNET_CRASH_BREAK"       # an environment variable
 OVER = "over"                       # a file that ends all stalls
@@ -20,6 +21,7 @@ AIMS = list(itertools.product(("put", "release", "enqueue", "promote", "ack"),
                               ("before", "after"), ("kill", "stall")))
 OVERTAKEN = "put", "before", "stall"    # lasts until another worker has stored the job's first step
 _FURTHER_SHARE = 0.005                  # of all points around requests
+_GENERATED_SHARE = 0.02                 # generated workflows have no aimed fault
 
 _execute, _promote = Client.execute, Queue.promote
 _job = threading.local()        # the message of this thread's last transaction
@@ -45,7 +47,8 @@ def _point(verbs, side):
     if path == target and aim[0] in verbs and aim[1] == side:
         _inject(message, path, aim)
     further = chance(path, name, side)
-    if not os.environ[BREAK] and further.random() < _FURTHER_SHARE:
+    if not os.environ[BREAK] and further.random() < (
+            _GENERATED_SHARE if root_of(path) else _FURTHER_SHARE):
         _inject(message, path, (f"({name})", side, further.choice(("kill", "stall"))))
 
 

@@ -3,9 +3,10 @@
     python3 -m tests.tasks.long_crash [--seed N] [--workflows N] [--secret] [--move] [--break NAME]
 
 crashtasks.py has the workflows, crashfaults.py the faults in the workers, and crashverdict.py the
-checks of their journal. This program kills pools and leaders as the workflows advance, suspends the
-workers that ask for it together with their pools, and checks what is left in the cluster. A slow
-machine makes the run longer, but leaves out no fault. Needs Linux.
+checks of their journal. generated/onnodes.py adds a generated workflow for each of them. This
+program kills pools and leaders as the workflows advance, suspends the workers that ask for it
+together with their pools, and checks what is left in the cluster. A slow machine
+makes the run longer, but leaves out no fault. Needs Linux.
 """
 
 import argparse
@@ -27,6 +28,8 @@ from tests.support.secretfiles import secret_file
 from tests.tasks import crashfaults, crashtasks, crashverdict
 from tests.tasks.crashfaults import AIMS, BREAKS, OVERTAKEN, aim_of, mark_of
 from tests.tasks.crashtasks import app
+from tests.tasks.generated.onnodes import Generated, root_of
+from tests.tasks.generated.verdict import owner_of
 from tools.processes import wait_until
 
 LEASE_S = 1.5
@@ -90,6 +93,7 @@ class Run:
         self._paths = set()         # of the jobs that have run
         self._newest = {}           # by path: the last delivery that has got the result of a step
         self._jobs, self._results = {}, {}      # by path
+        self._generated, self._is_broken = Generated(), is_broken
 
     def run(self):
         """Run all workflows, and return the problems."""
@@ -112,7 +116,7 @@ class Run:
         for cluster in self._clusters:
             assert len(cluster.wait_settled(WAIT_S)) == 3       # it compares the digests
         return [*crashverdict.problems(self._journal, self._results), *self._leftovers(),
-                *self._missed_faults(),
+                *self._missed_faults(), *self._generated.problems(),
                 *(f"the log of {node.address} has a traceback" for cluster in self._clusters
                   for node in cluster.nodes if "Traceback" in node.log_text())]
 
@@ -141,6 +145,9 @@ class Run:
             if f"{number}" not in self._jobs and (
                     number < len(AIMS) or f"{number - len(AIMS)}" in self._results):
                 (self._jobs[f"{number}"],) = app.enqueue([crashtasks.call_of(f"{number}")])
+                if not self._is_broken:
+                    self._generated.start(number)
+                    self.counts["generated workflows"] += 1
 
     def _result(self, path):
         try:
@@ -151,6 +158,8 @@ class Run:
     def _is_over(self):
         """Scheduled messages are children that were never started, so they do not end."""
         if len(self._results) < self._workflows or self._due:
+            return False
+        if self._generated.has_unstarted_jobs():    # a follow-up could slip between two queues
             return False
         counts = [app.client.queue(name).inspect(1, state="all")[1].by_state for name in app.queues]
         return not (any(sum(each.values()) > each["scheduled"] for each in counts)
@@ -163,7 +172,9 @@ class Run:
         for line in map(json.loads, lines):
             self._journal.append(line)
             event, path = line["event"], line["path"]
-            if event == "run" and path not in self._paths:
+            if root_of(path):
+                self._generated.note(line)
+            if event == "run" and path not in self._paths and not root_of(path):
                 self._paths.add(path)
                 if len(self._paths) % _JOBS_PER_EVENT == 0:
                     self._due += itertools.islice(self._events, 1)
@@ -207,16 +218,18 @@ class Run:
     # --- the verdict
 
     def _leftovers(self):
-        operator = self._operator
+        operator, (dead, kept) = self._operator, self._generated.may_be_left()
         for name, _ in operator.queues():
-            for message in operator.queue(name).inspect(100, state="all")[1]:
-                yield f"a message is left in {name}: {message.message}"
+            for message in operator.queue(name).inspect(10_000, state="all")[1]:
+                if not (message.origin and message.id in dead):
+                    yield f"a message is left in {name}: {message.message}"
         # A parent's request to be woken outlasts a crash, but only until the parent's next check.
         wait_until(lambda: not any(b"/awaited/" in key for key, _, _ in operator.kv_list()), WAIT_S,
                    "the parents' requests expire")
         keys = {key.decode() for key, _, _ in operator.kv_list() if b"/tracebacks/" not in key}
         for key in keys - {f"shop/jobs/{job.id}" for job in self._jobs.values()}:
-            yield f"the key {key} is left"
+            if owner_of(key) not in kept:
+                yield f"the key {key} is left"
 
     def _missed_faults(self):
         """Another fault can come between a request and the point after it, but not before it."""
