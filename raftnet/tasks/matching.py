@@ -1,6 +1,7 @@
 """Matches the calls of a `gather` with the calls that an earlier run has enqueued."""
 
 import base64
+import functools
 import hashlib
 import json
 from collections import Counter, defaultdict
@@ -17,9 +18,10 @@ _encode = json.JSONEncoder(sort_keys=True).encode
 
 def digests(calls: Sequence[Call[Any]]) -> str:
     """Return the digests of all calls as one text."""
-    return "".join(_digest([call.task, call.args, call.kwargs], _CALL) + _digest(
-        [call.options["queue"], group_name(call.options.get("group")).hex()], _OPTIONS)
-        for call in calls)
+    of_options = functools.cache(lambda queue, group: _digest([queue, group.hex()], _OPTIONS))
+    return "".join(_digest([call.task, call.args, call.kwargs], _CALL)
+                   + of_options(call.options["queue"], group_name(call.options.get("group")))
+                   for call in calls)
 
 
 def places(key: str, stored: str, calls: Sequence[Call[Any]]) -> Sequence[int] | None:

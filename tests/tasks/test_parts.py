@@ -3,6 +3,7 @@
 import itertools
 from unittest import mock
 
+from raftnet.client.calls.workflows import remove_leftovers
 from raftnet.tasks import Reject, TaskError, gather, parts, receive, sleep, step
 from tests.tasks.test_checkpoints import FaultCase
 
@@ -96,3 +97,13 @@ class StoredFormTest(FaultCase):
         job = self.start(lambda: self.seen or gather("all", [self.note.bind("done")]))
         self.cluster.run()
         self.assertEqual((job.result(), list(self.client.kv)), (["done"], [f"shop/jobs/{job.id}"]))
+
+    def test_a_sweep_of_many_jobs_removes_only_their_keys(self):
+        def keys(ids):
+            return sorted(f"shop/{kind}/{id}{rest}" for id in ids for kind, rest in (
+                ("steps", ""), ("steps", "/p0"), ("events", ""), ("events", "/paid")))
+
+        for key in keys(range(1, 24)):
+            self.client.kv[key] = "x" * 500_000 if key.count("/") == 2 else ""
+        self.client._perform(remove_leftovers(self.client._caller, "shop", range(2, 2500, 2)))
+        self.assertEqual(self.leftovers(), keys(range(1, 24, 2)))

@@ -13,13 +13,16 @@ from raftnet.client.calls.steps import Steps
 from raftnet.client.core.logs import warn
 from raftnet.client.values.checks import queue_name, to_bytes
 from raftnet.client.values.storedsteps import KEPT_S, Head, JobKeys, unread_results
+from raftnet.config import MachineConfig
 from raftnet.errors import RefusedError
 from raftnet.wire.commands import Status
 from raftnet.wire.jobs import JOB_QUEUE_BYTES_MAX
 from raftnet.wire.listings import Query
 
 _EMPTY_INBOX_S = 600    # the life of an inbox whose sender has stored no event
-_OPERATIONS_MAX = 1000
+_OPERATIONS_MAX = MachineConfig().execute_operations_max
+_SAMPLE = 1000          # messages whose original queues are checked before a move
+_FEW = 4                # keys; a listing also returns their values
 
 
 def send_event(caller: CallerState, job: JobKeys, name: str, data: bytes) -> Steps[bool]:
@@ -84,7 +87,7 @@ def warning_of_steps(queue: bytes, to: str, move: Steps[Moved]) -> Steps[Moved]:
     found = []
     with contextlib.suppress(RefusedError):     # an older cluster, or a token with fewer rights
         page = yield from messages.read_page(Query(
-            queue, messages.STATES["ready"], limit=_OPERATIONS_MAX, body_bytes_max=0))
+            queue, messages.STATES["ready"], limit=_SAMPLE, body_bytes_max=0))
         for origin in {each.origin or queue for each in page.messages} - {queue_name(to)}:
             for kind in (b"/steps/", b"/events/") if len(origin) <= JOB_QUEUE_BYTES_MAX else ():
                 found += (yield keys.page(origin + kind, b"", 1, None))[1]
@@ -95,11 +98,15 @@ def warning_of_steps(queue: bytes, to: str, move: Steps[Moved]) -> Steps[Moved]:
 
 
 def _existing(caller: CallerState, names: list[str]) -> Steps[set[str]]:
-    """Return the keys that exist. One read is enough if no key lies in their range."""
+    """Return the keys that exist. If few keys lie in their range, that needs no transaction."""
     first, last = to_bytes(min(names)), to_bytes(max(names))
-    _, items = yield keys.page(os.path.commonprefix([first, last]), first[:-1], 1, None)
-    if not items or items[0][0] > last:
-        return set()
+    more, items = yield keys.page(os.path.commonprefix([first, last]), first[:-1], _FEW, None)
+    if more and items[-1][0] < last:
+        return (yield from _read_each(caller, names))
+    return {key.decode(errors="surrogateescape") for key, _, _ in items}.intersection(names)
+
+
+def _read_each(caller: CallerState, names: list[str]) -> Steps[set[str]]:
     try:
         found = yield from execute(caller, [{"get": name} for name in names], None)
         return {name for name, item in zip(names, found, strict=True) if item}
@@ -107,8 +114,8 @@ def _existing(caller: CallerState, names: list[str]) -> Steps[set[str]]:
         if len(names) == 1 or error.status not in (Status.REPLY_FULL, Status.LIMIT):
             raise
     half = len(names) // 2
-    some = yield from _existing(caller, names[:half])
-    return some | (yield from _existing(caller, names[half:]))
+    some = yield from _read_each(caller, names[:half])
+    return some | (yield from _read_each(caller, names[half:]))
 
 
 def _listed(prefix: str) -> Steps[list[tuple[bytes, int, bytes]]]:
