@@ -48,7 +48,10 @@ class Branches:
         self._progress = progress
         self._live: dict[Task, tuple[Step, ...]] = {root: ()} if root else {}   # -> steps around
         self._parents = weakref.WeakKeyDictionary[Task, Task]()     # also of those that have ended
-        self._guard: Guard | None = None
+        # From the start, because the task may pass a `cancel` method on before its first step.
+        self.guard = Guard(self.loop, self._parents, self.touch)
+        if root is not None:
+            self.guard.add(root)
         self._quiet_turns = 0
         self._is_closed = False
         if not isinstance(factory := self.loop.get_task_factory(), _Factory):
@@ -66,15 +69,6 @@ class Branches:
     def are_several(self) -> bool:
         return len(self._live) > 1
 
-    @property
-    def guard(self) -> Guard:
-        """It is created on first use, so the tasks of a job without steps stay as they are."""
-        if self._guard is None:
-            self._guard = Guard(self.loop, self._parents, self.touch)
-            for task in self._live:
-                self._guard.add(task)
-        return self._guard
-
     def add(self, task: Task, parent: Task | None = None) -> None:
         if self._is_closed:
             return
@@ -83,14 +77,12 @@ class Branches:
         if task not in self._live:
             self._live[task] = enclosing.get()
             task.add_done_callback(self._remove)
-            if self._guard is not None:
-                self._guard.add(task)
+            self.guard.add(task)
             self.touch()
 
     def _remove(self, task: Task) -> None:
         self._live.pop(task, None)
-        if self._guard is not None:
-            self._guard.remove(task)
+        self.guard.remove(task)
         if task in self.leaving and not task.cancelled():
             task.exception()        # else asyncio logs that nobody has seen Leaving
         self.touch()
@@ -98,8 +90,7 @@ class Branches:
     def close(self) -> None:
         self._is_closed = self.has_left = True
         self._live.clear()
-        if self._guard is not None:
-            self._guard.close()
+        self.guard.close()
 
     def touch(self) -> None:
         """Note an event to which other branches may react."""

@@ -39,7 +39,7 @@ class Commits:
             return result
 
         with contextlib.ExitStack() as stack:
-            for each in connections.all() if settings.configured else ():
+            for each in connections.all(initialized_only=True) if settings.configured else ():
                 if each.in_atomic_block:
                     stack.enter_context(each.execute_wrapper(execute))
             yield written

@@ -83,6 +83,10 @@ class TaskJob(Generic[Result_co]):
     def _of(self, client: Client) -> Job:
         return client.queue(self.queue).job(self.id)
 
+    def _json_form(self) -> dict[str, Any]:
+        return {"app": self._app.name, "task": self._signature and self._signature.name,
+                "queue": self.queue, "id": self.id}
+
     def _restored(self, data: Any) -> Any:
         return data if self._signature is None else self._signature.decode_result(data)
 
@@ -97,11 +101,6 @@ def _event(name: str, value: object) -> bytes:
     return dumps(values.encode_by_class(value, f"the event {name!r:.100}"))
 
 
-def _write(job: TaskJob[Any]) -> dict[str, Any]:
-    return {"app": job._app.name, "task": job._signature and job._signature.name,
-            "queue": job.queue, "id": job.id}
-
-
 def _read(data: dict[str, Any]) -> TaskJob[Any]:
     """Of several apps with one name, prefer the one that has the task, and then the newest."""
     found = sorted(apps, key=lambda app: (
@@ -112,4 +111,4 @@ def _read(data: dict[str, Any]) -> TaskJob[Any]:
     return TaskJob(data["queue"], data["id"], found[0], next(signatures, None))
 
 
-values.add_handle(TaskJob, _write, _read)
+values.add_handle(TaskJob, TaskJob._json_form, _read)

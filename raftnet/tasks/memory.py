@@ -17,7 +17,7 @@ from raftnet.client import (
 )
 from raftnet.client.calls.steps import Command, Question, result_of
 from raftnet.client.calls.workflows import remove_leftovers
-from raftnet.client.values.endings import ACK
+from raftnet.client.values.receipts import is_acknowledged
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.machine.machine import Machine
 from raftnet.raft.entry import encode_entry
@@ -58,7 +58,7 @@ class MemoryClient(Client):
 
     def sweep(self, message: LeasedMessage) -> None:
         """Remove what a job has left behind if it has been acknowledged, as a pool does."""
-        if message._ending == ACK and not message.lost:
+        if is_acknowledged(message):
             self._perform(remove_leftovers(self._caller, message.queue, [message.id]))
 
     def _apply(self, time_ms: int, bodies: list[bytes]) -> list[Any]:

@@ -379,7 +379,8 @@ class TestLayers(unittest.TestCase):
                                 if module.startswith("raftnet.client.")))
         self.assert_none([fault for module, tree in self.trees.items()
                           if module.startswith(CLIENT_USERS)
-                          for fault in private_faults(module, tree, private)])
+                          for fault in private_faults(module, tree, private - (     # of TaskGroup
+                              {"_tasks"} if module == "raftnet.tasks.introspection" else set()))])
         for text in ("client._perform(x)", "self._client._nodes.awaited = None", "f(queue._name)",
                      "getattr(client, '_pool')", "from raftnet.client.client import _perform"):
             with self.subTest(text):

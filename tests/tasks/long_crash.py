@@ -5,8 +5,8 @@
 crashtasks.py has the workflows, crashfaults.py the faults in the workers, and crashverdict.py the
 checks of their journal. generated/onnodes.py adds a generated workflow for each of them. This
 program kills pools and leaders as the workflows advance, suspends the workers that ask for it
-together with their pools, and checks what is left in the cluster. A slow machine
-makes the run longer, but leaves out no fault. Needs Linux.
+together with their pools, and checks what is left in the cluster. A slow machine makes the run
+longer, but leaves out no fault. Needs Linux.
 """
 
 import argparse

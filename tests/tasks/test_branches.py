@@ -18,6 +18,7 @@ from raftnet.tasks import (
     sleep,
     step,
 )
+from tests.tasks.generated import virtualloop
 from tests.tasks.test_app import AppCase
 
 HOUR = 3600
@@ -146,7 +147,6 @@ class FailureTest(BranchCase):
             await coroutine
 
         async def body(limit, is_outside):
-            await astep("read the entries", int)
             pay, mail = self.pay_and_mail(seconds=60)
             with contextlib.suppress(ExceptionGroup, TimeoutError, asyncio.CancelledError):
                 await asyncio.create_task(limit(in_group(pay, mail)) if is_outside
@@ -156,14 +156,13 @@ class FailureTest(BranchCase):
                 (limited, cancelled, functools.partial(asyncio.wait_for, timeout=0.2)), (0, 1)):
             self.seen.clear()
             self.start(functools.partial(body, *case))
-            self.cluster.run()
+            virtualloop.run(self.app(*self.client.queue("shop").lease(60)))
             self.assertEqual(self.seen, ["pay", "cancelled"], case)
 
     def test_the_time_limit_cancels_steps_also_after_the_function_has_raised(self):
         async def limit_the_job(message):
             running = asyncio.create_task(self.app(message))
-            while not self.seen:
-                await asyncio.sleep(0.02)
+            await asyncio.sleep(1)
             running.cancel()
             await asyncio.gather(running, return_exceptions=True)
             await asyncio.sleep(0)
@@ -175,7 +174,7 @@ class FailureTest(BranchCase):
         for way in (gathered, in_group, in_background):
             self.seen.clear()
             self.start(functools.partial(body, way))
-            asyncio.run(limit_the_job(*self.client.queue("shop").lease(60)))
+            virtualloop.run(limit_the_job(*self.client.queue("shop").lease(60)))
 
     def test_a_task_group_inside_a_step_works_as_usual(self):
         async def inner():

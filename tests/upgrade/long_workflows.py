@@ -18,6 +18,7 @@ from unittest import mock
 import raftnet.tasks
 from raftnet.client import Client
 from tests.tasks.generated import simulation
+from tests.tasks.generated.programs import FEATURES
 from tests.thorough import runs
 from tests.upgrade import programs
 from tools.processes import ROOT, LocalCluster, own_environment
@@ -83,6 +84,11 @@ class GeneratedTest(unittest.TestCase):
     def test_old_and_new_workers_share_the_workflows_that_the_release_runs_correctly(self):
         for seed in range(runs(150, 3000)):
             self.assertEqual(simulation.problems(seed, {"flaky"}, [old, raftnet.tasks]), [], seed)
+
+    def test_no_stored_step_runs_again_in_the_other_workflows(self):
+        for seed in range(runs(50, 1000)):
+            found = simulation.problems(seed, FEATURES - {"events"}, [old, raftnet.tasks])
+            self.assertNotIn("stored step repeated", str(found), seed)
 
 
 class PoolsTest(unittest.TestCase):

@@ -1,5 +1,6 @@
 """Job: the blocking client's handle on a job. calls/jobs.py defines its requests."""
 
+import os
 from typing import Any
 
 from raftnet.client.calls.jobs import JobBase
@@ -34,7 +35,7 @@ class Job(JobBase):
     def send(self, name: str, value: object = None) -> bool:
         """Store an event for the `receive` of the job's task: a JSON value, or its encoded bytes.
         Returns False if the job has ended, already has this event, or has stored its timeout."""
-        return self._client._perform(self._send(name, value))
+        return self._client._perform(self._send(name, value, os.urandom(8).hex()))
 
     def cancel(self) -> bool:
         """Remove the job's message, so that the job fails with the reason "cancelled". Returns

@@ -84,11 +84,12 @@ class JobBase:
             return JobProgress()
         return JobProgress.of(page.messages[0], page.now_ms) if page.messages else JobProgress()
 
-    def _send(self, name: str, value: object) -> Steps[bool]:
+    def _send(self, name: str, value: object, nonce: str) -> Steps[bool]:
         data = message_data(value if isinstance(value, bytes) else json_data(None, value), "event")
         if data is value:
             json_data(None, read_json(data, "the event"))       # refuses NaN too
-        return workflows.send_event(self._client._caller, JobKeys(self._queue, self.id), name, data)
+        return workflows.send_event(self._client._caller, JobKeys(self._queue, self.id), name, data,
+                                    nonce)
 
     def _cancel(self) -> Steps[bool]:
         return not (yield from messages.cancel(self._client._caller, self._name, self.id)).failed

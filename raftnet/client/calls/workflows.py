@@ -2,7 +2,6 @@
 has left, and moving it to another queue (docs/internals/workflows.md)."""
 
 import contextlib
-import os
 from collections.abc import Sequence
 
 from raftnet.client.calls import keys, messages
@@ -25,7 +24,8 @@ _SAMPLE = 1000          # messages whose original queues are checked before a mo
 _FEW = 4                # keys; a listing also returns their values
 
 
-def send_event(caller: CallerState, job: JobKeys, name: str, data: bytes) -> Steps[bool]:
+def send_event(caller: CallerState, job: JobKeys, name: str, data: bytes,
+               nonce: str) -> Steps[bool]:
     """Store an event, and wake the job in the same transaction if it waits for that event.
 
     The transaction requires that the inbox still has the value from before the message was seen.
@@ -41,7 +41,7 @@ def send_event(caller: CallerState, job: JobKeys, name: str, data: bytes) -> Ste
         if inbox is None:       # "absent" would also be true after the job's end
             when.append({"kv": job.inbox, "absent": True})
             operations: list[dict] = [
-                {"put": job.inbox, "json": {"id": os.urandom(8).hex()}, "ttl": _EMPTY_INBOX_S}]
+                {"put": job.inbox, "json": {"id": nonce}, "ttl": _EMPTY_INBOX_S}]
         else:
             when.append({"kv": job.inbox, "equals": inbox.value})
             operations = [{"put": key, "value": data, "ttl": KEPT_S},
@@ -100,7 +100,8 @@ def warning_of_steps(queue: bytes, to: str, move: Steps[Moved]) -> Steps[Moved]:
 def _existing(caller: CallerState, names: list[str]) -> Steps[set[str]]:
     """Return the keys that exist. If few keys lie in their range, that needs no transaction."""
     first, last = to_bytes(min(names)), to_bytes(max(names))
-    more, items = yield keys.page(os.path.commonprefix([first, last]), first[:-1], _FEW, None)
+    shared = max(size for size in range(len(first) + 1) if last.startswith(first[:size]))
+    more, items = yield keys.page(first[:shared], first[:-1], _FEW, None)
     if more and items[-1][0] < last:
         return (yield from _read_each(caller, names))
     return {key.decode(errors="surrogateescape") for key, _, _ in items}.intersection(names)

@@ -357,3 +357,8 @@ def default_consumer() -> str:
     pid = f":{os.getpid()}"
     name = socket.gethostname().encode("utf-8", "surrogateescape")[:CONSUMER_BYTES_MAX - len(pid)]
     return name.decode("utf-8", "ignore") + pid
+
+
+def is_acknowledged(message: LeasedMessage) -> bool:
+    """Return whether this object has seen its acknowledgement succeed."""
+    return message._ending == Ending("ack") and not message.lost

@@ -43,9 +43,14 @@ def problems(seed, features=programs.FEATURES, libraries=(raftnet.tasks,), count
 
 
 class _Client(MemoryClient):
-    def __init__(self, around):
+    def __init__(self, around, send_due):
         super().__init__()
-        self._around = around
+        self._around, self._send_due = around, send_due
+
+    def execute(self, operations, when=None):
+        if any("release" in each for each in operations):       # the worst moment for an event
+            contextvars.Context().run(self._send_due, 0.5)
+        return super().execute(operations, when)
 
     def _send(self, request, stop=None):
         with self._around():
@@ -65,7 +70,7 @@ class Simulation:
         self.problems, self.counts, self.finished = [], Counter(), {}
         self.expected, self.random = expected, random.Random(f"faults {seed}")
         self.fault_share = self.random.choice((0, 0.01, 0.03, 0.1))
-        self.client, self.journal = _Client(self.around_request), []
+        self.client, self.journal = _Client(self.around_request, self.send_due), []
         self.disturbed, self.crashed = set(), set()     # deliveries
         self.started, self.unsent, self.failures = set(), {}, Counter()
         self.changed = asyncio.Event()
@@ -155,6 +160,11 @@ class Simulation:
                 self.unsent[name] = time, self.client.queue(message.queue).job(message.id)
                 self.loop.call_at(time + self.random.choice((0, 0.01, 0.3, 2)), self.send, name)
 
+    def send_due(self, share):
+        for name, (time, _) in list(self.unsent.items()):
+            if time <= self.loop.time() and self.random.random() < share:
+                self.send(name)
+
     def send(self, name):
         if name in self.unsent:
             _, job = self.unsent.pop(name)
@@ -175,9 +185,7 @@ class Simulation:
             contextvars.Context().run(self.disturb, message)
 
     def disturb(self, message):
-        for name, (time, _) in list(self.unsent.items()):
-            if time <= self.loop.time() and self.random.random() < 0.15:
-                self.send(name)
+        self.send_due(0.05)
         fault = None
         if (self.random.random() < self.fault_share and len(self.disturbed) < _FAULTS_MAX
                 and message.delivery not in self.disturbed):
