@@ -28,6 +28,9 @@ class Replay(Generic[Caller]):
             key: rank for rank, (key, entry) in enumerate(times) if entry[1] is not None}
         self._missing = deque((rank, key) for rank, (key, entry) in enumerate(times)
                               if len(entry) == 2)       # a stored step hides the calls inside it
+        # These waits may have been cancelled, so the branch that did that must get there first.
+        self._dropped = {key for key, entry in times if entry[1] is None}.difference(
+            entries.get("waits", ()))
         self._reached = reached
         self._steps: list[tuple[int, int, str, Caller]] = []        # heaps, by rank
         self._waits: list[tuple[int, int, str, Caller]] = []
@@ -66,7 +69,8 @@ class Replay(Generic[Caller]):
                     (key, steps[0][2])):        # steps that failed together begin together
                 found.append(heapq.heappop(steps)[-1])
         elif missing == math.inf:
-            found, self._new = [caller for _, caller in self._new], []
+            found = [caller for key, caller in self._new if key not in self._dropped]
+            self._new = [each for each in self._new if each[0] in self._dropped]
         return found
 
     def free_steps(self) -> list[Caller]:
@@ -81,6 +85,8 @@ class Replay(Generic[Caller]):
         rank = math.inf if everything or not self._waits else self._waits[0][0]
         while self._first_missing() < rank:
             self._missing.popleft()
+        if rank == math.inf:
+            self._dropped.clear()
 
     def _first_missing(self) -> float:
         while self._missing and self._missing[0][1] in self._reached:

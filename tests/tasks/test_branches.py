@@ -248,6 +248,17 @@ class ReplayTest(BranchCase):
         self.cluster.run("3h")
         self.assertEqual((job.state(), self.seen), ("done", [3]))
 
+    def test_a_wait_that_was_cancelled_does_not_end_in_a_later_run(self):
+        async def impatient():
+            reminder = asyncio.create_task(self.after(2))
+            await asleep("patience", HOUR)
+            await asyncio.sleep(0.05)
+            reminder.cancel()
+
+        self.start(lambda: gathered(impatient(), self.after(3)))
+        self.cluster.run("3h")
+        self.assertCountEqual(self.seen, ["cancelled", "cancelled", 3])
+
     def test_steps_end_in_their_first_order(self):
         async def body():
             async def branch(number):

@@ -65,5 +65,5 @@ ROUTES = (
           "send an event to a workflow",
           {204: "the event is stored",
            409: "the job has ended, already has this event, or has stopped waiting for it"},
-          body="the event's value as JSON"),
+          body="the event's value as JSON", body_schema={"description": "any JSON value"}),
 )
