@@ -102,7 +102,7 @@ def _event(name: str, value: object) -> bytes:
 
 
 def _read(data: dict[str, Any]) -> TaskJob[Any]:
-    """Of several apps with one name, prefer the one that has the task, and then the newest."""
+    """Restore a job. If several apps have its app name, prefer the newest that has its task."""
     found = sorted(apps, key=lambda app: (
         app.name == data["app"], app.signature_of(data["task"]) is not None))[::-1]
     if not found or found[0].name != data["app"]:
