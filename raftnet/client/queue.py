@@ -361,10 +361,7 @@ class Queue:
         """Send this queue's dead letters, the first `limit` of them or those with these `ids`, to
         the queue `to`, or each back to where it came from; returns how many. What is no dead letter
         moves with `to` alone."""
-        move = queues.redrive(self._caller, self._name, to, limit, ids)
-        if to and not self._caller.client_state.resumed:
-            move = workflows.warning_of_steps(self._name, to, move)
-        return self._perform(move)
+        return self._perform(workflows.redrive(self._caller, self._name, to, limit, ids))
 
     # --- topics and schedules: each method returns whether it changed anything
 

@@ -29,7 +29,8 @@ class ResumptionTest(unittest.TestCase):
 
     def unknown(self, *words, given: bytes = b"", how: int = fakenode.SILENT_AFTER) -> str:
         """The token of a command whose outcome stays unknown."""
-        self.leader.script.append(how)
+        reads = 3 if "--to" in words else 0     # a redrive first looks for workflows
+        self.leader.script += [None] * reads + [how]
         status, _, err = self.run_words("--timeout", "0.2", *words, given=given)
         self.leader.script.clear()
         self.assertEqual(status, 4, err)
@@ -77,6 +78,20 @@ class ResumptionTest(unittest.TestCase):
         self.run_words("dequeue", "--lease", "60")
         self.assertEqual(self.run_words("reject", "1:1", "--resume", self.unknown("reject", "1:1")),
                          (0, "1:1 dead-lettered\n", ""))
+
+    def test_a_redrive_that_times_out_before_its_move_says_so(self):
+        self.run_words("enqueue", "-q", "Y", "x")
+        self.leader.script.append(fakenode.SILENT_AFTER)
+        status, out, err = self.run_words("--timeout", "0.2", "redrive", "-q", "Y", "--to", "Z")
+        self.assertEqual((status, out, self.messages()), (4, "", [b"x"]))
+        self.assertIn("was not executed", err)
+        self.assertNotIn("--resume", err)
+
+    def test_a_redrive_with_bad_arguments_sends_nothing(self):
+        with Client([self.leader.address]) as client:
+            self.assertRaises(MalformedError, client.queue("Y").redrive, "Z" * 256)
+            self.assertRaises(MalformedError, client.queue("Y").redrive, "Z", ids=[-1])
+        self.assertEqual(self.leader.served, 0)
 
     def test_reading_commands_take_none(self):
         token = self.unknown("enqueue", "-q", "Y", "x")

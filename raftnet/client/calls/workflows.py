@@ -2,18 +2,17 @@
 has left, and moving it to another queue (docs/internals/workflows.md)."""
 
 import contextlib
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
-from raftnet.client.calls import keys, messages
+from raftnet.client.calls import keys, messages, queues
 from raftnet.client.calls.execute import execute
-from raftnet.client.calls.queues import Moved
 from raftnet.client.calls.state import CallerState
 from raftnet.client.calls.steps import Steps
 from raftnet.client.core.logs import warn
-from raftnet.client.values.checks import queue_name, to_bytes
+from raftnet.client.values.checks import check_ids, queue_name, to_bytes
 from raftnet.client.values.storedsteps import KEPT_S, Head, JobKeys, unread_results
 from raftnet.config import MachineConfig
-from raftnet.errors import RefusedError
+from raftnet.errors import NoAnswerError, RefusedError
 from raftnet.wire.commands import Status
 from raftnet.wire.jobs import JOB_QUEUE_BYTES_MAX
 from raftnet.wire.listings import Query
@@ -81,20 +80,40 @@ def remove_leftovers(caller: CallerState, queue: str, ids: Sequence[int]) -> Ste
                 caller, [{"delete": name} for name in names[at:at + _OPERATIONS_MAX]], None)
 
 
-def warning_of_steps(queue: bytes, to: str, move: Steps[Moved]) -> Steps[Moved]:
-    """Move messages to the queue `to`, with a warning if they come from a queue with workflows.
-    Steps and events are stored under a job's queue, so they do not move with it."""
-    found = []
-    with contextlib.suppress(RefusedError):     # an older cluster, or a token with fewer rights
-        page = yield from messages.read_page(Query(
-            queue, messages.STATES["ready"], limit=_SAMPLE, body_bytes_max=0))
-        for origin in {each.origin or queue for each in page.messages} - {queue_name(to)}:
-            for kind in (b"/steps/", b"/events/") if len(origin) <= JOB_QUEUE_BYTES_MAX else ():
-                found += (yield keys.page(origin + kind, b"", 1, None))[1]
-    if (moved := (yield from move)) and found:
+def redrive(caller: CallerState, queue: bytes, to: str, limit: int | None,
+            ids: Iterable[int] | None) -> Steps[queues.Moved]:
+    """Redrive messages, with a warning if workflows may move to another queue. Steps and events are
+    stored under a job's queue, so they do not move with it."""
+    ids = None if ids is None else check_ids(ids)
+    warns = False
+    if to and not caller.client_state.resumed:      # first, because the move erases the origins
+        warns = yield from _may_lose_steps(queue, queue_name(to))
+    if (moved := (yield from queues.redrive(caller, queue, to, limit, ids))) and warns:
         warn(f"workflows that move to the queue {to!r} run their stored steps again, and lose "
              "their events: redrive them to their original queue instead")
     return moved
+
+
+def _may_lose_steps(queue: bytes, to: bytes) -> Steps[bool]:
+    """Return whether the first messages may come from a queue with workflows, other than `to`."""
+    try:
+        page = yield from messages.read_page(Query(
+            queue, messages.STATES["ready"], limit=_SAMPLE, body_bytes_max=0))
+    except RefusedError:            # an older cluster, or the move will be refused too
+        return False
+    except NoAnswerError as error:
+        raise NoAnswerError(f"the redrive was not executed: {error}", True,
+                            problem=error.problem) from None
+    for origin in {each.origin or queue for each in page.messages} - {to}:
+        for kind in (b"/steps/", b"/events/") if len(origin) <= JOB_QUEUE_BYTES_MAX else ():
+            try:
+                if (yield keys.page(origin + kind, b"", 1, None))[1]:
+                    return True
+            except RefusedError:    # outside the token's prefix
+                break
+            except NoAnswerError:   # its shard is down, which must not prevent the move
+                return True
+    return False
 
 
 def _existing(caller: CallerState, names: list[str]) -> Steps[set[str]]:
