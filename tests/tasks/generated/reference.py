@@ -104,6 +104,11 @@ class _Job(Interpreter):
     async def pause(self, path, seconds):
         await self.do_sleep(path, seconds)
 
+    async def parallel(self, path, kind, bodies):
+        # A branch that is cancelled before its first statement cannot note its own start.
+        self.reference.moments += [(_now(), f"{path}.{place}") for place in range(len(bodies))]
+        return await super().parallel(path, kind, bodies)
+
     async def do_step(self, path, function):
         self.note_moment(path)
         return await function()
