@@ -9,18 +9,26 @@ from collections.abc import Callable, Coroutine, Iterable, Iterator
 from datetime import tzinfo
 from typing import TYPE_CHECKING, Any, ParamSpec, Protocol, TypeVar, Unpack, overload
 
-from raftnet.client import Client, Endpoint, LeasedMessage, MalformedError, Reject
+from raftnet.client import Client, Endpoint, LeasedMessage, MalformedError
 from raftnet.client.core.endpoint import SecretFiles
 from raftnet.client.values.checks import milliseconds, queue_name
 from raftnet.client.values.times import Time
 from raftnet.client.workers.application import Application
-from raftnet.tasks.calls import Call, Operation, TaskOptions, listed, merged, read_body
+from raftnet.tasks.calls import (
+    Call,
+    Operation,
+    TaskOptions,
+    checked_body,
+    listed,
+    merged,
+    read_body,
+)
 from raftnet.tasks.connection import Connection
 from raftnet.tasks.deployment import Deployment
 from raftnet.tasks.job import TaskJob, apps
 from raftnet.tasks.run import Definition, Hook, Run, active
 from raftnet.tasks.signatures import Signature
-from raftnet.tasks.task import AsyncTask, BaseTask, Task
+from raftnet.tasks.task import AsyncTask, BaseTask, Task, checked
 
 if TYPE_CHECKING:
     from raftnet.tasks.testing import TestCluster
@@ -28,7 +36,6 @@ if TYPE_CHECKING:
 Parameters = ParamSpec("Parameters")
 Result = TypeVar("Result")
 _KEEP_S = 3600
-_NOT_A_TASK = 'the message is not a task: expected JSON such as {"task": "mail", "args": ["ada"]}'
 
 
 class _Decorator(Protocol):
@@ -119,7 +126,7 @@ class App(Application):
             time_limit and milliseconds(time_limit, "time_limit") / 1000)
         task: BaseTask[..., Any] = (AsyncTask if definition.is_async else Task)(
             self, function, name, definition.signature,
-            {"queue": self.name, "keep": _KEEP_S, **options})       # type: ignore[typeddict-item]
+            {"queue": self.name, "keep": _KEEP_S, **checked(options)})
         self._definitions[name] = definition
         self._task_queues.add(queue := task.options["queue"])
         if retries:
@@ -186,6 +193,12 @@ class App(Application):
         self._given = Connection(lambda: client)
 
     def deploy(self) -> None:
+        for name, task in self._definitions.items():
+            for problem in task.signature.unresolved():
+                self.connection.warn_once(
+                    f"task {name}: an annotation cannot be resolved ({problem}), so its value must "
+                    "be plain JSON: import its types at the top of the module, outside "
+                    "`if TYPE_CHECKING:`")
         self._deployment.apply(self.client, self.queues)
 
     def describe(self, message: LeasedMessage) -> tuple[str, float | None]:
@@ -206,8 +219,7 @@ class App(Application):
 
     def _run_of(self, message: LeasedMessage) -> Run:
         (described, body), self._described = self._described, (None, None)
-        if (body := body if described is message else read_body(message.data)) is None:
-            raise Reject(_NOT_A_TASK)
+        body = body if body and described is message else checked_body(message.data)
         if (task := self._definitions.get(body["task"])) is None:
             # The message is retried, because a newer worker may have the task.
             raise LookupError(f"this worker has no task {body['task']!r:.100}")

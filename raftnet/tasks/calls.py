@@ -8,10 +8,12 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Generic, TypedDict, TypeVar
 
-from raftnet.client import ErrorCode, RefusedError
+from raftnet.client import ErrorCode, RefusedError, Reject
 from raftnet.client.values.options import Tag
 from raftnet.client.values.times import Time
-from raftnet.tasks import tracing
+from raftnet.tasks import notes, tracing
+from raftnet.tasks.forms import loads, parse_float
+from raftnet.tasks.notes import Note
 from raftnet.tasks.signatures import Signature
 
 Result_co = TypeVar("Result_co", covariant=True)
@@ -20,24 +22,25 @@ CALLS_MAX = 10_000              # in one transaction
 OPERATIONS_MAX = 990            # leaves room for a job's own operations
 CALLS_LIMIT = "calls_max"       # the `limit` of the error
 
-_DECODER = json.JSONDecoder()
+_NOT_A_TASK = 'the message is not a task: expected JSON such as {"task": "mail", "args": ["ada"]}'
+_DECODER = json.JSONDecoder(parse_float=parse_float)
 _encode = json.JSONEncoder(ensure_ascii=False, allow_nan=False).encode
 
 
 class TaskOptions(TypedDict, total=False):
     """The options that a task sets for all of its calls."""
 
-    queue: str
+    queue: str | None
     priority: int
     ttl: Time
     keep: Time
 
 
 class Options(TaskOptions, total=False):
-    """The options of one call. `at` replaces `delay`."""
+    """The options of one call. `at` replaces `delay`. None leaves both, or `queue`, unchanged."""
 
-    delay: Time
-    at: datetime
+    delay: Time | None
+    at: datetime | None
     group: Tag | None
     dedup: Tag | None
 
@@ -50,12 +53,15 @@ class Call(Generic[Result_co]):
     task: str
     args: list[Any]
     kwargs: dict[str, Any]
-    options: Options = field(default_factory=Options, compare=False, repr=False)
+    options: dict[str, Any] = field(default_factory=dict, compare=False, repr=False)
     signature: Signature | None = field(default=None, compare=False, repr=False)
+    notes: Note | None = field(default=None, compare=False, repr=False)
 
     def body(self, **more: object) -> bytes:
         """Return the message, with these further fields."""
         fields = {"task": self.task, "args": self.args, "kwargs": self.kwargs, **more}
+        if self.notes:
+            fields[notes.FIELD] = notes.pack(self.notes)
         return dumps({name: value for name, value in fields.items() if value})
 
     def delay(self, now: float) -> Time:
@@ -81,14 +87,36 @@ def dumps(value: object) -> bytes:
 def read_body(data: bytes) -> dict[str, Any] | None:
     """Return the fields of a task's message, or None if it is not one."""
     try:
-        text = data.decode("utf-8", "surrogatepass").strip("\ufeff \t\r\n")
-        body, end = _DECODER.raw_decode(text)       # json.loads takes twice as long in a worker
-    except (ValueError, RecursionError):
+        return checked_body(data)
+    except Reject:
         return None
-    is_task = (end == len(text) and type(body) is dict and type(body.get("task")) is str
-               and type(body.setdefault("args", [])) is list
-               and type(body.setdefault("kwargs", {})) is dict)
-    return body if is_task else None
+
+
+def checked_body(data: bytes) -> dict[str, Any]:
+    """Return the fields of a task's message. Raises Reject, which names the wrong field."""
+    try:
+        body = _parsed(data)
+    except (ValueError, RecursionError) as error:
+        raise Reject(f"{_NOT_A_TASK}, but it is not JSON ({error!s:.100})") from None
+    if type(body) is not dict or type(body.get("task")) is not str:
+        raise Reject(f'{_NOT_A_TASK}, but it has no field "task" with a string')
+    for name, kind, form in (("args", list, "an array"), ("kwargs", dict, "an object")):
+        if type(found := body.get(name)) is not kind:
+            if found is not None and found not in ([], {}):
+                raise Reject(f'{_NOT_A_TASK}, but its field "{name}" is not {form}')
+            body[name] = kind()
+    return body
+
+
+def _parsed(data: bytes) -> Any:
+    try:
+        text = data.decode("utf-8", "surrogatepass").strip("\ufeff \t\r\n")
+        value, end = _DECODER.raw_decode(text)      # json.loads takes twice as long in a worker
+    except UnicodeError:        # it may be UTF-16 with a byte order mark
+        return loads(data)
+    if end < len(text):
+        raise ValueError(f"extra text follows character {end}")
+    return value
 
 
 def listed(calls: Iterable[Call[Result_co]]) -> list[Call[Result_co]]:

@@ -29,7 +29,7 @@ from raftnet.client import (
 from raftnet.client.values.checks import group_name
 from raftnet.client.values.results import read_result
 from raftnet.client.values.storedsteps import KEPT_S, JobKeys, children_of, expanded
-from raftnet.tasks import matching, parts
+from raftnet.tasks import forms, matching, parts
 from raftnet.tasks.calls import OPERATIONS_MAX, Call, Operation, merged
 from raftnet.tasks.checkpoints import DAY_S, DELAY_MAX_S, Checkpoints, TaskError
 from raftnet.tasks.progress import Pending, TimedOut, is_due
@@ -157,9 +157,12 @@ def _collect(store: Checkpoints, key: str, errors: bool) -> Pending | None:
         queue, id = children[int(place)]
         raise ChildError(f"{key}: {len(failed)} of {len(children)} children failed; job {id} of "
                          f"{queue}: {reason or state}")
-    results = [read_result(data) if state == "done" else None for state, data in outcomes]
+    results = [read_result(data, forms.parse_float) if state == "done" else None
+               for state, data in outcomes]
+    texts = {str(place): outcomes[place].data.decode(errors="surrogatepass")
+             for place, result in enumerate(results) if forms.has_number(result)}
     done = {key: _without(entry, "ids", "queues", "since", "until")
-            | {"failed": failed, "results": results}}
+            | {"failed": failed, "results": results} | ({"texts": texts} if texts else {})}
     if len(children) <= OPERATIONS_MAX:
         store.save(done, *_deletes(entry))
     else:

@@ -8,7 +8,7 @@ event, or the sender sees the job waiting, and wakes it.
 import json
 from typing import Any
 
-from raftnet.tasks import values
+from raftnet.tasks import forms, notes, values
 from raftnet.tasks.calls import Operation, dumps
 from raftnet.tasks.checkpoints import (
     DELAY_MAX_S,
@@ -52,7 +52,7 @@ class Inbox:
         self._listed, self.is_fresh = version, True
 
     def receive(self, key: str, name: str, end: float | None) -> Any:
-        """Return the event's JSON value, or Pending. Raises TimedOut."""
+        """Return the event's entry for `decode`, or Pending. Raises TimedOut."""
         store = self._store
         with store.guarded():
             event = store.keys.event(name)
@@ -66,7 +66,7 @@ class Inbox:
             if data is None and not is_due(entry["until"], now):
                 return Pending(entry["until"] or now + DELAY_MAX_S, event=name)
             try:        # the empty key makes later senders fail
-                store.save({key: {"value": _parsed(name, data)} if data else {}}, put(event, b""),
+                store.save({key: _entry(name, data) if data else {}}, put(event, b""),
                            when={"kv": event, "absent": True} if data is None else None)
                 self._events[event] = b""
             except Conflict:
@@ -74,7 +74,7 @@ class Inbox:
         if "value" not in entry:
             raise TimedOut(f"the event {name!r} did not arrive in time: catch TimeoutError to "
                            "continue without it")
-        return entry["value"]
+        return entry
 
     def has_any(self, names: list[str]) -> bool:
         """Return whether one of these events is known to have arrived."""
@@ -102,8 +102,32 @@ class Inbox:
         return [{"delete": key} for key in (self._store.keys.inbox, *self._events)]
 
 
-def _parsed(name: str, data: bytes) -> Any:
+def encode(name: str, value: object) -> bytes:
+    """Return the JSON of an event, in an envelope if it has notes. Raises TypeError."""
+    data, note = values.encode_by_class(value, f"the event {name!r:.100}")
+    return dumps({"value": data, notes.FIELD: notes.pack(note)} if note or _is_envelope(data)
+                 else data)
+
+
+def decode(name: str, entry: dict[str, Any], annotation: Any) -> Any:
+    """Return the value of a received event. Raises TaskError."""
     try:
-        return values.decode(json.loads(data), Any, "its value")
+        return values.decode(forms.loads(entry["text"]) if "text" in entry else entry["value"],
+                             annotation, f"the event {name!r}",
+                             notes.unpack(entry.get(notes.FIELD)), values.READING_STORED)
+    except TypeError as error:
+        raise TaskError(str(error)) from None
+
+
+def _is_envelope(data: Any) -> bool:
+    return type(data) is dict and data.keys() == {"value", notes.FIELD}
+
+
+def _entry(name: str, data: bytes) -> dict[str, Any]:
+    try:
+        found = forms.loads(text := data.decode(json.detect_encoding(data), "surrogatepass"))
+        entry = found if _is_envelope(found) else {"value": found}
+        entry = {field: values.decode(each, Any, "its value") for field, each in entry.items()}
     except (TypeError, ValueError, RecursionError) as error:
         raise TaskError(f"the event {name!r} is not valid JSON: {error}") from None
+    return entry | {"text": text} if len(entry) == 1 and forms.has_number(found) else entry

@@ -1,14 +1,15 @@
 """TaskJob, the handle on an enqueued call, and its JSON form."""
 
 import weakref
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Generic, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Never, Protocol, TypeVar
 
 from raftnet.client import Client, Job, JobProgress
 from raftnet.client.values.times import Time
-from raftnet.tasks import values
-from raftnet.tasks.calls import dumps
+from raftnet.tasks import events, values
 from raftnet.tasks.connection import Connection
+from raftnet.tasks.forms import parse_float
 from raftnet.tasks.run import active
 from raftnet.tasks.signatures import Signature
 
@@ -29,6 +30,14 @@ class Connected(Protocol):
 apps = weakref.WeakKeyDictionary[Connected, None]()     # all of this process, oldest first
 
 
+def missing_attribute(spellings: Mapping[str, str]) -> Callable[[object, str], Never]:
+    """Return a __getattr__ whose error names our method for that of another task queue."""
+    def fail(owner: object, name: str) -> Never:
+        advice = f": write .{spellings[name]}" if name in spellings else ""
+        raise AttributeError(f"{type(owner).__name__!r} object has no attribute {name!r}{advice}")
+    return fail
+
+
 @dataclass(frozen=True)
 class TaskJob(Generic[Result_co]):
     """An enqueued call. `task.job(id)` finds it again."""
@@ -38,15 +47,19 @@ class TaskJob(Generic[Result_co]):
     _app: Connected = field(repr=False, compare=False)
     _signature: Signature | None = field(repr=False, compare=False)
 
+    if not TYPE_CHECKING:       # a type checker would accept every attribute
+        __getattr__ = missing_attribute({"get": "result()", "wait": "result()", "ready": "state()",
+                                         "status": "state()", "revoke": "cancel()"})
+
     def state(self) -> str:
         """Return "pending", "done", "failed", or "unknown" if nothing is stored about the job."""
         return self._of(self._app.connection.client).state()
 
-    def result(self, timeout_s: Time | None = None) -> Result_co:
+    def result(self, timeout_s: Time | None = None, **unknown: Never) -> Result_co:
         """Wait for the job and return its result. Raises JobError if the job failed, is unknown, or
         is still pending after `timeout_s`."""
-        _warn_inside_task("result", timeout_s)
-        return self._restored(self._of(self._app.connection.client).result(timeout_s))
+        _check_wait("result", timeout_s, unknown)
+        return self._restored(self._data(self._app.connection.client, timeout_s))
 
     def progress(self) -> JobProgress:
         """Return the attempt and the last failure of a pending job."""
@@ -59,22 +72,22 @@ class TaskJob(Generic[Result_co]):
     def send(self, name: str, value: object = None) -> bool:
         """Store an event for the job's `receive`, and wake the job. Returns False if the job has
         ended, already has an event with this name, or has stored that event's timeout."""
-        return self._of(self._app.connection.client).send(name, _event(name, value))
+        return self._of(self._app.connection.client).send(name, events.encode(name, value))
 
     async def asend(self, name: str, value: object = None) -> bool:
         """`send` for asyncio."""
-        data = _event(name, value)
+        data = events.encode(name, value)
         return await self._app.connection.awaited(lambda client: self._of(client).send(name, data))
 
     async def astate(self) -> str:
         """`state` for asyncio."""
         return await self._app.connection.awaited(lambda client: self._of(client).state())
 
-    async def aresult(self, timeout_s: Time | None = None) -> Result_co:
+    async def aresult(self, timeout_s: Time | None = None, **unknown: Never) -> Result_co:
         """`result` for asyncio."""
-        _warn_inside_task("aresult", timeout_s)
+        _check_wait("aresult", timeout_s, unknown)
         return self._restored(await self._app.connection.awaited(
-            lambda client: self._of(client).result(timeout_s)))
+            lambda client: self._data(client, timeout_s)))
 
     async def acancel(self) -> bool:
         """`cancel` for asyncio."""
@@ -82,6 +95,10 @@ class TaskJob(Generic[Result_co]):
 
     def _of(self, client: Client) -> Job:
         return client.queue(self.queue).job(self.id)
+
+    def _data(self, client: Client, timeout_s: Time | None) -> Any:
+        return self._of(client).result(timeout_s,
+                                       parse_float=parse_float if self._signature else None)
 
     def _json_form(self) -> dict[str, Any]:
         return {"app": self._app.name, "task": self._signature and self._signature.name,
@@ -91,14 +108,12 @@ class TaskJob(Generic[Result_co]):
         return data if self._signature is None else self._signature.decode_result(data)
 
 
-def _warn_inside_task(method: str, timeout_s: Time | None) -> None:
+def _check_wait(method: str, timeout_s: Time | None, unknown: Mapping[str, object]) -> None:
+    if unknown:
+        raise TypeError(f"{method}() has no option {min(unknown)!r}: write {method}(timeout_s=...)")
     if timeout_s != 0 and (run := active.get()) is not None:
         run.warn_once(f"{method}() occupies a worker while it waits, and blocks the pool if all "
                       "workers do that: use gather to wait for other jobs")
-
-
-def _event(name: str, value: object) -> bytes:
-    return dumps(values.encode_by_class(value, f"the event {name!r:.100}"))
 
 
 def _read(data: dict[str, Any]) -> TaskJob[Any]:

@@ -19,7 +19,7 @@ _encode = json.JSONEncoder(sort_keys=True).encode
 def digests(calls: Sequence[Call[Any]]) -> str:
     """Return the digests of all calls as one text."""
     of_options = functools.cache(lambda queue, group: _digest([queue, group.hex()], _OPTIONS))
-    return "".join(_digest([call.task, call.args, call.kwargs], _CALL)
+    return "".join(_digest([call.task, call.args, call.kwargs, *filter(None, [call.notes])], _CALL)
                    + of_options(call.options["queue"], group_name(call.options.get("group")))
                    for call in calls)
 

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, NoReturn
 from raftnet.client import LeasedMessage, Outcome, RaftnetError
 from raftnet.client.values.endings import ending_after, is_request
 from raftnet.client.values.results import as_json
-from raftnet.tasks import children, settling, tracing
+from raftnet.tasks import children, notes, settling, tracing, wrappers
 from raftnet.tasks.calls import Operation, merged
 from raftnet.tasks.checkpoints import Checkpoints, Leaving, TaskError
 from raftnet.tasks.connection import Connection
@@ -81,7 +81,9 @@ class Run:
         self._hooks = hooks
         self._commits: Commits | None = None
         self._parent = body["parent"] if isinstance(body.get("parent"), str) else None
-        self._args, self._kwargs = task.signature.decode_arguments(body["args"], body["kwargs"])
+        self._args, self._kwargs = task.signature.decode_arguments(
+            body["args"], body["kwargs"],
+            notes.unpack(body[notes.FIELD]) if notes.FIELD in body else None)
 
     @property
     def job(self) -> RunningJob:
@@ -229,12 +231,16 @@ class Run:
         return None
 
     def _encoded(self, value: object) -> object:
+        note: notes.Note = {}
         try:
-            result = self.task.signature.encode_result(value)
+            result = self.task.signature.encode_result(value, note)
             if result is not None:
                 as_json(result)         # checks its size
         except (TypeError, RaftnetError) as error:
             raise TaskError(str(error)) from None
+        if note and notes.has_zone(note):
+            self.warn_once("a model in its result loses the name of a time zone: return a "
+                           "dataclass, or convert the time to datetime.UTC")
         return result
 
     def _fail(self, error: BaseException) -> None:
@@ -248,7 +254,8 @@ class Run:
         settling.prepare_retry(self.store, self.inbox)
         verb, delay_s, reason = ending_after(error, with_place=True)
         is_last = (verb == "nack" and retries is not None and message.deliveries > retries
-                   and not is_request(error) and error is not self.store.failure)
+                   and not is_request(error) and error is not self.store.failure
+                   and not wrappers.is_refused_call(self.task.function, error))
         if verb == "release" or not (is_last or self._parent):
             return
         with contextlib.suppress(RaftnetError):

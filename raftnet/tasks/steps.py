@@ -7,15 +7,17 @@ from typing import Any, ParamSpec, TypeVar
 
 from raftnet.client import RefusedError
 from raftnet.client.values.storedsteps import VALUE_BYTES_MAX, Entries
-from raftnet.tasks import parts, values
+from raftnet.tasks import notes, parts, values
 from raftnet.tasks.calls import CALLS_LIMIT, Call, dumps, listed
 from raftnet.tasks.checkpoints import Leaving, TaskError
+from raftnet.tasks.fitting import HANDLES, show
 from raftnet.tasks.progress import TIME, Step, enclosing
 from raftnet.tasks.run import UNCOMMITTED, Run, RunningJob, active
 from raftnet.tasks.signatures import result_annotation
 
 Parameters = ParamSpec("Parameters")
 Result = TypeVar("Result")
+_NOTES = "notes "       # the prefix of an entry
 
 
 def running() -> Run:
@@ -63,6 +65,7 @@ def step(name: str, function: Callable[Parameters, Result], /, *args: Parameters
     with run.progress.named("step", name) as key:
         annotation, mark = result_annotation(function), UNCOMMITTED + name
         if key not in run.store.entries:
+            _check_function("step", name, function)
             with run.progress.step(key) as running_step:
                 with run.watching_commits(mark) as uncommitted:
                     value = function(*args, **kwargs)
@@ -70,7 +73,7 @@ def step(name: str, function: Callable[Parameters, Result], /, *args: Parameters
                 run.store.record(changes | ({mark: True} if uncommitted else {}))
         elif mark in run.store.entries:
             run.fail_uncommitted(mark)
-        return _restored(name, annotation, run.store.entries[key])
+        return _restored(name, annotation, run.store.entries, key)
 
 
 async def astep(name: str, function: Callable[Parameters, Awaitable[Result]], /,
@@ -82,6 +85,7 @@ async def astep(name: str, function: Callable[Parameters, Awaitable[Result]], /,
         annotation = result_annotation(function)
         await scheduler.turn(key)
         if key not in store.entries:
+            _check_function("astep", name, function)
             async with scheduler.step(key) as running_step:
                 try:
                     found = function(*args, **kwargs)
@@ -92,7 +96,15 @@ async def astep(name: str, function: Callable[Parameters, Awaitable[Result]], /,
                     raise
                 await scheduler.request(
                     store.record, _changes(run, running_step, name, annotation, value))
-        return _restored(name, annotation, store.entries[key])
+        return _restored(name, annotation, store.entries, key)
+
+
+def _check_function(caller: str, name: str, function: object) -> None:
+    if not callable(function):
+        if inspect.iscoroutine(function):
+            function.close()
+        raise TaskError(f"the step {name!r} needs a function, not its result {show(function)}: "
+                        f"write {caller}(name, f, x), not {caller}(name, f(x))")
 
 
 def _changes(run: Run, finished: Step, name: str, annotation: Any, value: object) -> Entries:
@@ -103,20 +115,22 @@ def _changes(run: Run, finished: Step, name: str, annotation: Any, value: object
     if inspect.iscoroutine(value):
         value.close()
         raise TaskError(f"the function of the step {name!r} is async: write `await astep(...)`")
-    named = values.SCALARS | values.HANDLES if annotation is Any else {}
+    named = values.SCALARS | HANDLES if annotation is Any else {}
     kinds = [kind for kind, each in named.items() if isinstance(value, each)]
-    what = f"the result of the step {name!r}"
+    what, note = f"the result of the step {name!r}", notes.Note()
     try:
-        data = values.encode(value, named[kinds[0]] if kinds else annotation, what)
+        data = values.encode(value, named[kinds[0]] if kinds else annotation, what, note)
     except TypeError as error:
         raise TaskError(str(error)) from None
     if (size := len(dumps(data))) > VALUE_BYTES_MAX:
         with run.store.guarded():
             parts.check_size(size, VALUE_BYTES_MAX, f"{what} is")
-    return {finished.key: [data, *kinds[:1]]} | run.progress.times(finished.key, finished.began)
+    return ({finished.key: [data, *kinds[:1]]} | run.progress.times(finished.key, finished.began)
+            | ({_NOTES + finished.key: notes.pack(note)} if note else {}))
 
 
-def _restored(name: str, annotation: Any, entry: list[Any]) -> Any:
-    if entry[1:]:
-        annotation = (values.SCALARS | values.HANDLES)[entry[1]]
-    return values.decode(entry[0], annotation, f"the stored result of the step {name!r}")
+def _restored(name: str, annotation: Any, entries: Entries, key: str) -> Any:
+    (data, *kind), note = entries[key], entries.get(_NOTES + key)
+    return values.decode(data, (values.SCALARS | HANDLES)[kind[0]] if kind else annotation,
+                         f"the stored result of the step {name!r}", note and notes.unpack(note),
+                         values.READING_STORED)

@@ -2,15 +2,15 @@
 
 import copy
 import functools
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Mapping
 from datetime import datetime
-from typing import Any, Generic, ParamSpec, Self, TypeVar, Unpack
+from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Self, TypeVar, Unpack
 
-from raftnet.client import Client
+from raftnet.client import Client, MalformedError
 from raftnet.client.values.checks import milliseconds, queue_name
 from raftnet.tasks import tracing
 from raftnet.tasks.calls import Call, Options
-from raftnet.tasks.job import Connected, TaskJob
+from raftnet.tasks.job import Connected, TaskJob, missing_attribute
 from raftnet.tasks.signatures import Signature
 
 Parameters = ParamSpec("Parameters")
@@ -21,7 +21,7 @@ class BaseTask(Generic[Parameters, Result]):
     """The methods that plain and async tasks share."""
 
     def __init__(self, app: Connected, function: Callable[..., Any], name: str,
-                 signature: Signature, options: Options) -> None:
+                 signature: Signature, options: Mapping[str, Any]) -> None:
         functools.update_wrapper(self, function, updated=())    # type: ignore[arg-type]
         self.app, self.function, self.name = app, function, name
         self._signature = signature
@@ -30,20 +30,26 @@ class BaseTask(Generic[Parameters, Result]):
     def __repr__(self) -> str:
         return f"<task {self.name} of the queue {self.options['queue']}>"
 
+    if not TYPE_CHECKING:       # a type checker would accept every attribute
+        __getattr__ = missing_attribute({
+            "delay": "enqueue(...)", "send": "enqueue(...)", "s": "bind(...)", "si": "bind(...)",
+            "apply_async": "using(...).enqueue(...)", "AsyncResult": "job(id)"})
+
     def using(self, **options: Unpack[Options]) -> Self:
         """Return the same task with other options: queue, priority, ttl, keep, delay or at, group
         and dedup."""
         other = copy.copy(self)
-        other.options = self.options | checked(options)
-        if "delay" in options:
+        other.options = self.options | (changed := checked(options))
+        if "delay" in changed:
             other.options.pop("at", None)
         return other
 
     def bind(self, /, *args: Parameters.args, **kwargs: Parameters.kwargs) -> Call[Result]:
         """Return a call for `app.enqueue`, `app.schedule`, `gather` or `then`. Raises TypeError if
         the arguments do not fit the function, or would not arrive as they were sent."""
-        return Call(self.name, *self._signature.encode_arguments(args, kwargs), self.options,
-                    self._signature)
+        notes: dict[str, Any] = {}
+        return Call(self.name, *self._signature.encode_arguments(args, kwargs, notes), self.options,
+                    self._signature, notes)
 
     def enqueue(self, /, *args: Parameters.args, **kwargs: Parameters.kwargs) -> TaskJob[Result]:
         """Enqueue a call with these arguments, which `bind` checks."""
@@ -54,8 +60,12 @@ class BaseTask(Generic[Parameters, Result]):
         """`enqueue` for asyncio."""
         return self.job(await self.app.connection.awaited(self._sender(self.bind(*args, **kwargs))))
 
-    def job(self, id: int) -> TaskJob[Result]:
+    def job(self, id: int | str) -> TaskJob[Result]:
         """Return the job with this id in the task's queue. This sends no request."""
+        if isinstance(id, str):
+            if not (id.isascii() and id.strip().isdigit() and len(id) < 30):
+                raise MalformedError(f"a job's id must be a number, not {id!r:.100}: pass job.id")
+            id = int(id)
         return TaskJob(self.options["queue"], id, self.app, self._signature)
 
     def _sender(self, call: Call[Result]) -> Callable[[Client], int]:
@@ -81,9 +91,10 @@ class AsyncTask(BaseTask[Parameters, Result]):
         return self.function(*args, **kwargs)
 
 
-def checked(options: Options) -> Options:
+def checked(options: Mapping[str, Any]) -> dict[str, Any]:
     """Return the options with their times in seconds. Raises TypeError or MalformedError."""
-    found: Any = dict(options)
+    found = {name: value for name, value in options.items()
+             if value is not None or name not in ("queue", "delay", "at")}
     if unknown := found.keys() - Options.__annotations__.keys():
         raise TypeError(f"unknown option {min(unknown)}: a call's options are "
                         + ", ".join(Options.__annotations__))

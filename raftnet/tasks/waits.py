@@ -10,7 +10,7 @@ from raftnet.client import JobError, MalformedError
 from raftnet.client.core.logs import warn
 from raftnet.client.values.storedsteps import expanded
 from raftnet.client.values.times import FORMS, Time, to_seconds
-from raftnet.tasks import children, matching, values
+from raftnet.tasks import children, events, forms, matching, values
 from raftnet.tasks.calls import Call
 from raftnet.tasks.checkpoints import Leaving, TaskError
 from raftnet.tasks.progress import Pending, enclosing, is_due
@@ -105,12 +105,8 @@ def _receive(run: Run, key: str, name: str, annotation: Any, timeout: Timeout) -
     if isinstance(annotation, Time | datetime):
         raise TaskError(f"the second argument of receive must be a type, not {annotation!r:.100}: "
                         "pass a time as timeout=")
-    if isinstance(data := run.inbox.receive(key, name, _deadline(timeout, run)), Pending):
-        return data
-    try:
-        return values.decode(data, annotation, f"the event {name!r}")
-    except TypeError as error:
-        raise TaskError(str(error)) from None
+    entry = run.inbox.receive(key, name, _deadline(timeout, run))
+    return entry if isinstance(entry, Pending) else events.decode(name, entry, annotation)
 
 
 # --- gather
@@ -163,7 +159,8 @@ def _gather(run: Run, key: str, calls: list[Call[Any]], errors: bool,
         call.task: call.signature for call in calls}
     results = []
     for place in places or range(len(tasks)):
-        task, data = tasks[place], entry["results"][place]
+        task, text = tasks[place], entry.get("texts", {}).get(str(place))
+        data = forms.loads(text) if text else entry["results"][place]
         if failure := entry["failed"].get(str(place)):
             results.append(JobError(f"{task} failed: {failure[1] or failure[0]}", *failure))
         elif signature := signatures.get(task):

@@ -151,7 +151,8 @@ FLOORS = {
 _DJANGO = {"django", "django_tasks"}
 THIRD_PARTY = {"raftnet.tasks.django": _DJANGO | {"asgiref"}, "raftnet.tasks.commits": _DJANGO,
                "tests.tasks.djangoshop": _DJANGO,
-               "tests.tasks.long_django": _DJANGO, "tests.tasks.long_pydantic": {"pydantic"}}
+               "tests.tasks.long_django": _DJANGO, "tests.tasks.long_pydantic": {"pydantic"},
+               "tests.tasks.long_libraries": {"django", "numpy"}}
 # Parts that must not know time, chance, threads, sockets or the system.
 PURE = {
     "raftnet.raft": {"socket", "select", "selectors", "time", "random", "os", "threading",

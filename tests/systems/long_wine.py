@@ -61,6 +61,12 @@ async def main():
         print(first.text, [each.id for each in await queue.dequeue_many(3000)] == ids[1:])
 asyncio.run(main())
 """
+PATH = """
+from pathlib import Path
+from shop import app
+def resize(path: Path): ...
+print(*app.task(resize).bind(Path("photos", "cat.png")).args)
+"""
 TESTING = """
 from shop import app, total
 with app.testing() as cluster:
@@ -116,6 +122,9 @@ class WineTest(unittest.TestCase):
 
     def test_app_testing(self):
         self.assertEqual(self.call("-c", TESTING), ["12", "1"])
+
+    def test_a_path_is_sent_with_forward_slashes(self):
+        self.assertEqual(self.call("-c", PATH), ["photos/cat.png"])
 
     def check_pool(self, python):
         total, crash, hang = map(self.client.queue("shop").submit, (

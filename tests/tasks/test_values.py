@@ -3,228 +3,51 @@
 import collections
 import dataclasses
 import enum
-import json
+import http
+import ipaddress
+import os
 import random
 import sys
+import types
 import typing
 import unittest
-import zoneinfo
 from collections.abc import Callable, Mapping, Sequence
-from datetime import UTC, date, datetime, timedelta, timezone
+from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
-from pathlib import Path
-from typing import Annotated, Any, Literal, NamedTuple, NewType, NotRequired, TypedDict
+from pathlib import Path, PureWindowsPath
+from typing import Any, Literal, TypedDict
 from uuid import UUID, uuid4
 
 from raftnet.tasks import App, step
-from raftnet.tasks.values import DEPTH_MAX, SCALARS, decode, encode
-
-WHAT = "the argument 'x' of f"
-ID = UUID("12345678-1234-5678-1234-567812345678")
-T = typing.TypeVar("T")
-UserId = NewType("UserId", UUID)
-
-
-class Color(enum.StrEnum):
-    RED = "red"
-    BLUE = "blue"
-
-
-class Level(enum.IntEnum):
-    LOW = 1
-    HIGH = 2
-
-
-class Access(enum.Flag):
-    READ = 1
-    WRITE = 2
-
-
-class Rate(enum.Enum):
-    REDUCED = Decimal("0.07")
-    PAIR = (1, 2)
-    NONE = None
-
-
-@dataclasses.dataclass(frozen=True, slots=True)
-class Line:
-    price: Decimal
-    count: int = 1
-
-
-@dataclasses.dataclass
-class Order:
-    id: UUID
-    lines: list[Line]
-    earlier: "Order | None" = None
-    notes: Any = None
-
-
-@dataclasses.dataclass
-class Page(typing.Generic[T]):
-    first: T
-    rest: list[T]
-
-
-@dataclasses.dataclass
-class Counted:
-    label: str
-    count: int = dataclasses.field(init=False, default=0)
-    LIMIT: typing.ClassVar[int] = 3
-
-    def __post_init__(self):
-        if not self.label:
-            raise LookupError("no\nlabel")
-
-
-@dataclasses.dataclass
-class Doubling:
-    number: int
-
-    def __post_init__(self):
-        self.number *= 2
-
-
-class Point(NamedTuple):
-    day: date
-    height: float = 0.0
-
-
-class Options(TypedDict):
-    id: UUID
-    wait: "NotRequired[timedelta]"
-
-
-class Model:
-    """Has pydantic's two methods, and no __eq__."""
-
-    def __init__(self, name):
-        self.name = name
-
-    def __repr__(self):
-        return f"Model({self.name!r})"
-
-    def model_dump(self):
-        return {"name": self.name}
-
-    @classmethod
-    def model_validate(cls, data):
-        return cls(data["name"])
-
-
-@dataclasses.dataclass
-class Left:
-    next: "Left | Right | None"
-    left: int
-
-
-@dataclasses.dataclass
-class Right:
-    next: "Left | Right | None"
-    right: int
-    created = 0
-
-    def __post_init__(self):
-        Right.created += 1
-
-
-ZONES = [None, UTC, timezone(timedelta(hours=-9, minutes=-30))]
-try:
-    BERLIN = zoneinfo.ZoneInfo("Europe/Berlin")
-    ZONES.append(BERLIN)
-except zoneinfo.ZoneInfoNotFoundError:
-    BERLIN = None
-
-
-def _text(rng):
-    return "".join(rng.choices("a1 \"\\\n\0é€😀", k=rng.randrange(6)))
-
-
-def _decimal(rng):
-    return Decimal(f"{rng.randint(-10 ** 40, 10 ** 40)}E{rng.randint(-50, 5)}")
-
-
-def _date(rng):
-    return date.fromordinal(rng.randint(700_000, 800_000))
-
-
-def _timedelta(rng):
-    return timedelta(microseconds=rng.randint(-10 ** 19, 10 ** 19) // 10 ** rng.randrange(20))
-
-
-def _uuid(rng):
-    return UUID(int=rng.getrandbits(128))
-
-
-def _order(rng):
-    return Order(_uuid(rng), [Line(_decimal(rng), 2)] * rng.randrange(3),
-                 _order(rng) if rng.random() < 0.4 else None, {_text(rng): [1, None]})
-
-
-HASHABLE = {
-    type(None): lambda rng: None, bool: lambda rng: rng.random() < 0.5, str: _text,
-    int: lambda rng: rng.randint(-2 ** 70, 2 ** 70) >> rng.randrange(71),
-    float: lambda rng: rng.uniform(-1, 1) * 10.0 ** rng.randint(-300, 300),
-    UUID: _uuid, UserId: _uuid, Decimal: _decimal, date: _date, timedelta: _timedelta,
-    datetime: lambda rng: (datetime(2030, 1, 1, tzinfo=rng.choice(ZONES))
-                           + timedelta(seconds=rng.uniform(0, 1e8))),
-    Path: lambda rng: Path("/srv", _text(rng)), bytes: lambda rng: rng.randbytes(rng.randrange(9)),
-    Color: lambda rng: rng.choice(list(Color)), Level: lambda rng: rng.choice(list(Level)),
-    Access: lambda rng: Access(rng.randrange(4)),
-    Literal["a", 7, Color.RED]: lambda rng: rng.choice(["a", 7]),
-    Line: lambda rng: Line(_decimal(rng)), Point: lambda rng: Point(_date(rng), rng.random())}
-LEAVES = HASHABLE | {
-    Order: _order, Rate: lambda rng: rng.choice(list(Rate)), Model: lambda rng: Model(_text(rng)),
-    Options: lambda rng: {"id": _uuid(rng), "wait": _timedelta(rng)},
-    Any: lambda rng: {_text(rng): [rng.random(), True, None, _text(rng)]}}
-
-
-def random_type(rng: random.Random, depth: int = 3) -> tuple[Any, Callable[[], Any]]:
-    """Return a supported annotation, and a function that makes random values of it."""
-    if depth == 0 or rng.random() < 0.2:
-        leaf = rng.choice(list(LEAVES))
-        return leaf, lambda: LEAVES[leaf](rng)
-    (item, make), (other, make_other) = random_type(rng, depth - 1), random_type(rng, depth - 1)
-    key = rng.choice(list(HASHABLE))
-
-    def some(function):
-        return [function() for _ in range(rng.randrange(4))]
-
-    def keys():
-        return some(lambda: HASHABLE[key](rng))
-
-    return rng.choice([
-        (list[item], lambda: some(make)), (Sequence[item], lambda: some(make)),
-        (tuple[item, ...], lambda: tuple(some(make))),
-        (tuple[item, other], lambda: (make(), make_other())),
-        (set[key], lambda: set(keys())), (frozenset[key], lambda: frozenset(keys())),
-        (dict[key, item], lambda: {each: make() for each in keys()}),
-        (Mapping[key, item], lambda: {each: make() for each in keys()}),
-        (list[item] | None, lambda: rng.choice([None, some(make)])),
-        (Annotated[item, []], make), (Page[item], lambda: Page(make(), some(make)))])
-
-
-def described(value: Any) -> Any:
-    """Return something that is equal only for values with the same contents and types."""
-    if isinstance(value, set | frozenset):
-        return type(value), sorted(map(repr, value))
-    if isinstance(value, Page):
-        return Page, described(value.first), described(value.rest)
-    if isinstance(value, list | tuple | dict):
-        parts = value.items() if isinstance(value, dict) else value
-        return type(value), [described(part) for part in parts]
-    return repr(value)
-
-
-def travelled(value, annotation):
-    text = json.dumps(encode(value, annotation, WHAT), ensure_ascii=False, allow_nan=False)
-    return decode(json.loads(text.encode()), annotation, WHAT)
-
-
-def nested(depth, value=1):
-    for _ in range(depth):
-        value = [value]
-    return value
+from raftnet.tasks.fitting import DEPTH_MAX
+from raftnet.tasks.values import SCALARS, decode, encode
+from tests.tasks.randomvalues import (
+    BERLIN,
+    ID,
+    WHAT,
+    Access,
+    Color,
+    Counted,
+    Doubling,
+    Left,
+    Level,
+    Line,
+    Lines,
+    Model,
+    Options,
+    Order,
+    Point,
+    Rate,
+    Right,
+    T,
+    Text,
+    described,
+    disguised,
+    journey,
+    nested,
+    random_type,
+    travelled,
+)
 
 
 class RoundTripTest(unittest.TestCase):
@@ -236,6 +59,73 @@ class RoundTripTest(unittest.TestCase):
         for _ in range(600):
             annotation, make = random_type(rng)
             self.assert_travels(make(), annotation)
+
+    def test_random_subclasses_through_wrapped_workflows(self):
+        rng = random.Random(4)
+        for _ in range(200):
+            annotation, make = random_type(rng)
+            value = make()
+            self.assertEqual(described(journey(disguised(value, rng), annotation, rng)),
+                             described([value] * 4), annotation)
+
+    def test_a_subclass_arrives_as_the_annotated_class(self):
+        for annotation, value, expected in (
+                (dict[str, int], collections.Counter("aab"), {"a": 2, "b": 1}),
+                (dict, collections.defaultdict(list, a=[Color.RED]), {"a": ["red"]}),
+                (Mapping[int, int], types.MappingProxyType({1: 2}), {1: 2}),
+                (Sequence[int], (1, 2), [1, 2]), (Sequence[int] | int, range(2), [0, 1]),
+                (typing.Iterable[int], {9, 10}, [10, 9]), (typing.AbstractSet, {1: 2}.keys(), {1}),
+                (str, Color.RED, "red"), (str | None, enum.Enum("E", {"A": "a"}, type=str).A, "a"),
+                (int, http.HTTPStatus.OK, 200), (float, Level.LOW, 1),
+                (bytes, bytearray(b"a"), b"a"), (set[str | Color], {Color.RED}, {"red"}),
+                (Any, collections.OrderedDict({Color.RED: Level.LOW}), {"red": 1})):
+            self.assertEqual(described(journey(value, annotation, random.Random(2))[::3]),
+                             described([expected] * 2))
+        self.assertEqual(repr(travelled(True, int)), "1")
+        self.assertIs(type(travelled(Point(date.min), tuple[date, float])), tuple)
+
+    def test_further_annotations(self):
+        @dataclasses.dataclass
+        class Tree:
+            name: str = None
+            rate: Rate = None
+            next: typing.Self | None = None
+
+        class Box(TypedDict, typing.Generic[T]):
+            item: T
+
+        class Boxes(Box[list[T]]):
+            pass
+
+        class Ids(Boxes[UUID]):
+            pass
+
+        more = dataclasses.make_dataclass("More", [("id", time)], bases=(Line,), frozen=True,
+                                          kw_only=True)
+        for value, annotation in (
+                (Tree("a", Rate.PAIR, Tree(rate=Rate.NONE)), Tree), ({"item": [ID]}, Ids),
+                (Lines(Line(Decimal(1)), []), Lines | int), (Text("a"), Text),
+                (collections.defaultdict(list, a=[ID]), collections.defaultdict[str, list[UUID]]),
+                (collections.OrderedDict(b=ID, a=ID), collections.OrderedDict[str, UUID]),
+                (collections.deque([ID]), collections.deque[UUID]), (bytearray(b"a"), bytearray),
+                (ipaddress.ip_address("::1"), ipaddress.IPv4Address | ipaddress.IPv6Address),
+                (Path("a"), os.PathLike[str]), (1.5, typing.SupportsFloat), ("a", typing.Hashable),
+                (time(0, 1, 30), timedelta | time),
+                (more(Decimal(1), id=time()), Line | more), ([True], list[int] | list[bool]),
+                (datetime.min.replace(tzinfo=UTC), date | datetime),
+                (Color.RED, Literal["a", Color.RED]), ({"item": "unchecked"}, Ids)):
+            self.assert_travels(value, annotation)
+
+    def test_a_windows_path_has_forward_slashes(self):
+        for text in ("photos/cat.png", "C:/a", "//host/share/a"):
+            self.assertEqual(encode(PureWindowsPath(text), PureWindowsPath, WHAT), text)
+        self.assert_travels(Path("a\\b"), Path)
+
+    def test_the_deepest_value_fits_into_the_stack(self):
+        value = None
+        for _ in range(DEPTH_MAX):
+            value = Right(value, True)
+        self.assertEqual(travelled(value, Left | Right), value)
 
     def test_the_json_forms(self):
         for value, data in (
@@ -250,7 +140,7 @@ class RoundTripTest(unittest.TestCase):
             self.assertEqual(repr(encode(value, annotation, WHAT)), repr(data))
         self.assertEqual(encode({1: 2}, dict[int, int], WHAT), {"1": 2})
         self.assertEqual(set(SCALARS), {"UUID", "Decimal", "datetime", "date", "timedelta", "Path",
-                                        "bytes"})
+                                        "bytes", "time"})
 
     def test_other_forms_that_a_client_may_send(self):
         for data, value in (
@@ -340,18 +230,22 @@ class RefusalTest(unittest.TestCase):
         order.earlier = order
         special = dataclasses.make_dataclass("Special", [], bases=(Line,), frozen=True)
         for annotation, values in (
-                (Any, [ID, {1: 2}, {1}, b"", Color.RED, Level.LOW, Point(date.min), cycle, "\ud800",
+                (Any, [ID, {1: 2}, {1}, b"", Access.READ, Point(date.min), cycle, "\ud800",
                        {"\udc00": 1}, float("nan"), [float("inf")], 10 ** 4300,
-                       nested(DEPTH_MAX + 1), nested(5000), collections.OrderedDict()]),
-                (int, [True, 1.0, "1", None, Level.LOW, -10 ** 5000]), (bool, [1]),
-                (float, [True, float("nan"), Decimal(1)]), (str, [Color.RED, "\ud83d\ude00", b""]),
+                       nested(DEPTH_MAX + 1), nested(5000), collections.Counter([1])]),
+                (int, [1.0, "1", None, Access.READ, -10 ** 5000]), (bool, [1]),
+                (float, [float("nan"), Decimal(1)]), (str, [Level.LOW, "\ud83d\ude00", b""]),
                 (Color, ["red"]), (UUID, [str(ID)]), (Path, ["a", Path("\udcff")]),
                 (date, [datetime.min.replace(tzinfo=UTC)]), (datetime, [date.min]),
-                (Decimal, [1.5, Decimal("NaN"), Decimal("sNaN")]), (bytes, [bytearray()]),
-                (list[int], [(1,), ["a"]]), (Sequence[str], [("a",), "a"]), (set, [{(1,)}]),
+                (Decimal, [1.5, Decimal("NaN"), Decimal("sNaN")]), (bytes, ["a"]),
+                (list[int], [(1,), ["a"]]), (Sequence[str], [{"a"}, "a"]), (set, [{(1,)}]),
                 (tuple[int, int], [(1,), (1, 2, 3), [1, 2]]), (tuple, [Point(date.min)]),
-                (dict, [{1: 2}, collections.Counter()]), (dict[int | str, int], [{1: 2}]),
-                (dict[int | str, str], [{"1": "a", 1: "a"}]), (set[str | Color], [{Color.RED}]),
+                (typing.Iterable[str], [iter("a"), {"a": 1}]), (typing.Collection[int], [b"a"]),
+                (collections.deque[int], [collections.deque([1], 5)]),
+                (Sequence[int], [range(10 ** 12)]),
+                (collections.defaultdict[str, int], [collections.defaultdict(lambda: 1)]),
+                (dict, [{1: 2}]), (dict[int | str, int], [{1: 2}]),
+                (dict[int | str, str], [{"1": "a", 1: "a"}]), (set[str | UUID], [{ID}]),
                 (str | UUID, [ID]), (UUID | str, [str(ID)]), (list[int] | tuple[int], [(1,)]),
                 (Literal[1, False], [True, 0, 2]), (Order, [order, Line(Decimal(1))]),
                 (Line, [special(Decimal(1))]), (Doubling, [Doubling(1)]), (Model, [Model(ID)]),
@@ -374,7 +268,8 @@ class RefusalTest(unittest.TestCase):
                 (Decimal, [True, "a", [0, [1], 0]]), (timedelta, [1e300, "P", "PT", "P1Y", True]),
                 (datetime, ["2030-01-31", "2030-01-31T00:00[No/Where]"]), (Level, [True, 3]),
                 (Line, [{}, {"price": 1, "more": 1}, [1]]), (Model, [{}, 1]), (set, [[[]]]),
-                (dict[int, int], [{"a": 1}, {"[" * 5000: 1}]), (list[str], ["ab", {}]),
+                (dict[int, int], [{"a": 1}, {"[" * 5000: 1}]), (list[str], ["ab", {"a": 1}]),
+                (Lines, [{"first": {"price": 1, "more": 1}, "rest": []}]),
                 (Any, [nested(5000), float("inf")])):
             for data in items:
                 self.refusal(decode, data, annotation)

@@ -5,22 +5,19 @@
 The simulated tests load that release's raftnet.tasks under another name, on today's client.
 """
 
-import importlib
 import json
 import os
 import subprocess
 import sys
-import tempfile
 import unittest
 from pathlib import Path
-from unittest import mock
 
 import raftnet.tasks
 from raftnet.client import Client
 from tests.tasks.generated import simulation
 from tests.tasks.generated.programs import FEATURES
 from tests.thorough import runs
-from tests.upgrade import programs
+from tests.upgrade import releasedtasks
 from tools.processes import ROOT, LocalCluster, own_environment
 
 LIMIT_S = 120.0
@@ -59,13 +56,7 @@ release = old = None        # its folder, and its raftnet.tasks
 
 def setUpModule():
     global release, old
-    release = Path(unittest.enterModuleContext(tempfile.TemporaryDirectory(prefix="raftnet-")))
-    programs.unpack(programs.VERSION_5, str(release))
-    (package := release / "renamed/oldtasks").mkdir(parents=True)
-    for path in (release / "raftnet/tasks").glob("*.py"):
-        (package / path.name).write_bytes(path.read_bytes().replace(b"raftnet.tasks", b"oldtasks"))
-    with mock.patch.object(sys, "path", [*sys.path, str(package.parent)]):
-        old = importlib.import_module("oldtasks")
+    release, old = releasedtasks.load()
 
 
 class GeneratedTest(unittest.TestCase):

@@ -4,7 +4,7 @@ import os
 from typing import Any
 
 from raftnet.client.calls.jobs import JobBase
-from raftnet.client.values.results import JobOutcome, JobProgress
+from raftnet.client.values.results import JobOutcome, JobProgress, ParseFloat
 from raftnet.client.values.times import Time
 
 
@@ -17,11 +17,11 @@ class Job(JobBase):
         """Return "pending", "done", "failed", or "unknown" if nothing is stored about this id."""
         return self._client._perform(self._state())
 
-    def result(self, timeout_s: Time | None = None) -> Any:
+    def result(self, timeout_s: Time | None = None, *, parse_float: ParseFloat = None) -> Any:
         """Wait for the job and return its result: a JSON value, None if it has none, or text if it
         is not JSON. Raises JobError if the job failed, is unknown, or is pending after `timeout_s`.
-        """
-        return self._client._perform(self._result(timeout_s))
+        `parse_float` is passed to json.loads."""
+        return self._client._perform(self._result(timeout_s, parse_float))
 
     def outcome(self, timeout_s: Time | None = None) -> JobOutcome:
         """Wait like `result`, but return the state and the bytes instead of raising JobError."""

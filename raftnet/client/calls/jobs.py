@@ -11,7 +11,12 @@ from raftnet.client.core.clocks import clock
 from raftnet.client.values.checks import check_ids, message_data, milliseconds
 from raftnet.client.values.options import Delay, Tag
 from raftnet.client.values.payloads import json_data, read_json
-from raftnet.client.values.results import JobOutcome, JobProgress, read_result
+from raftnet.client.values.results import (
+    JobOutcome,
+    JobProgress,
+    ParseFloat,
+    read_result,
+)
 from raftnet.client.values.storedsteps import JobKeys
 from raftnet.client.values.times import Time
 from raftnet.errors import JobError, MalformedError, NoAnswerError, RefusedError
@@ -62,10 +67,10 @@ class JobBase:
             if found.state != "pending" or clock() >= end:
                 return found
 
-    def _result(self, timeout_s: Time | None) -> Steps[Any]:
+    def _result(self, timeout_s: Time | None, parse_float: ParseFloat) -> Steps[Any]:
         state, data = yield from self._outcome(timeout_s)
         if state == "done":
-            return read_result(data)
+            return read_result(data, parse_float)
         reason = data.decode("utf-8", "surrogateescape")
         text = f"failed: {reason[:_REASON_SHOWN_MAX]!r}"
         if state == "unknown":

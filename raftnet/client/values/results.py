@@ -1,6 +1,7 @@
 """The results of jobs: as a consumer sends them, and as the submitter reads them."""
 
 import json
+from collections.abc import Callable
 from typing import Any, NamedTuple, NoReturn
 
 from raftnet.client.values.checks import reason_text
@@ -14,6 +15,7 @@ from raftnet.wire.listings import Listed
 from raftnet.wire.queueresults import Reason
 from raftnet.wire.text.describevalues import readable_duration
 
+ParseFloat = Callable[[str], Any] | None
 RESULT_BYTES_MAX = WireConfig().message_bytes_max - jobs.STATE_BYTES_MAX
 _FAILURES: dict[int, str] = {Reason.NACKED: "no reason given", Reason.REJECTED: "rejected",
                              Reason.LEASE_EXPIRED: "lease expired"}
@@ -102,10 +104,11 @@ def check_size(result: bytes) -> bytes:
     return result
 
 
-def read_result(data: bytes) -> Any:
+def read_result(data: bytes, parse_float: ParseFloat = None) -> Any:
     """Return the JSON value of a result: None if it is empty, and its text if it is not JSON."""
     try:
-        return json.loads(data.decode("utf-8", "surrogatepass"), parse_constant=_refuse)
+        return json.loads(data.decode("utf-8", "surrogatepass"), parse_constant=_refuse,
+                          parse_float=parse_float)
     except (ValueError, RecursionError):
         return data.decode("utf-8", "surrogateescape") or None
 
