@@ -131,7 +131,7 @@ def _basic_class(kind: type, args: tuple[Any, ...], mode: Mode) -> Convert | Non
     if kind in PLAIN:
         return _plain(kind, mode)
     if kind in FORMS:
-        return _through(kind, mode, FORMS[kind], _unchanged if kind is Decimal else untyped)
+        return _through(kind, mode, FORMS[kind], _with_digits if kind is Decimal else untyped)
     if issubclass(kind, enum.Enum):
         values = [each.value for each in kind.__members__.values()]
         form = Form(lambda member: member.value, kind, object, f"one of {show(values)}",
@@ -162,8 +162,12 @@ def _extended_class(annotation: Any, mode: Mode) -> Convert | None:
     return base and _subclass(kind, base, (*args, Any) if kind is Counter else args, mode)
 
 
-def _unchanged(value: Any, place: Place | None = None) -> Any:
+def _unchanged(value: Any) -> Any:
     return value
+
+
+def _with_digits(data: Any, place: Place) -> Any:
+    return data if type(data) is Number else untyped(data, place)
 
 
 def _plain(kind: type, mode: Mode) -> Convert:

@@ -177,6 +177,7 @@ class FormTest(unittest.TestCase):
                 (datetime, ["1896075000", "[2030, 1, 31]", "[2030, 1, 31, 0, 0, 0, 5]"], "T07:30"),
                 (date, ['"2030-01-31T23:00:00Z"', "[2030, 1, 31, 0]"], "2030-01-31"),
                 (bytes, ['"secret"', '"a b"', "[256]", '"+_8A"'], "base64"),
+                (Decimal, ["NaN", "-Infinity"], "as text"), (Decimal, ["null"], "a number"),
                 (time, ['"2030-01"'], "07:30:00"), (Color, ['"Red"'], "one of"),
                 (tuple[int], ["null"], "an array"), (list | dict, ["null"], "exact form")):
             for text in texts:

@@ -84,8 +84,8 @@ class ValueTest(unittest.TestCase):
     def test_producers_and_workers_in_any_order(self):
         rng = random.Random(4)
         self.enterContext(mock.patch("raftnet.tasks.connection.warn"))      # zones in results
-        for annotation, value, _ in accepted(5, 300):
-            seen = []
+        for annotation, value, data in accepted(5, 300):
+            seen, expected = [], old.values.decode(data, annotation, WHAT)
             tasks = [echo(package, annotation, seen) for package in (old, raftnet.tasks)]
             producer, reader, *workers = rng.choices(tasks, k=4)
             with tasks[1].app.testing() as cluster:
@@ -94,4 +94,4 @@ class ValueTest(unittest.TestCase):
                 for worker, seconds in zip(workers, (0, 2)):
                     cluster._app = worker.app
                     cluster.run(seconds)
-                self.assertEqual([*seen, reader.job(id).result()], [value] * 5, annotation)
+                self.assertEqual([*seen, reader.job(id).result()], [expected] * 5, annotation)
