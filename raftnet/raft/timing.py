@@ -2,7 +2,9 @@
 
 What is measured: round trips to each peer, by new connections on every node and by heartbeats on
 the leader, and the share of heartbeats that nobody answered. Only the network is measured: an
-answer that waited for a disk, or in a paused process at either end, is no sample. A link needs
+answer that waited for a disk, or in a paused process at either end, is no sample. An answer that
+TCP held back during a partition looks like a slow round trip, so a sudden rise counts only once the
+next measurement confirms it. A link needs
 - twice the usual round trip (the median of the newest samples) and twice a slow one (one in ten is
   slower), so that an election ends before the next one begins: `4 * rtt` on a steady network;
 - enough heartbeats within a timeout that all of them are lost once in a thousand times at most.
@@ -28,6 +30,7 @@ BACKLOG_MS = 250            # after a pause, messages read for this long may hav
 # The need must have been small for so long, and for so many timeouts.
 SHRINK_AFTER_MS, SHRINK_AFTER_TIMEOUTS = 10_000, 4
 _SHRINK_HEARTBEATS = 3      # of the interval until now, a smaller timeout holds at least
+_RISE_MAX = 4               # a sample is at most so many times the measurement before it
 _OUTLIER_FROM = 6           # one sample of four is an outlier already, two of fourteen and so on
 _STEP_MS = 100              # timeouts above the floor are multiples of this
 _LOSS_SHIFT = 5             # a heartbeat's weight in the share of lost ones: 1/32
@@ -39,13 +42,14 @@ _BEATS_AT_LOSS = ((5, 251), (6, 316), (7, 373), (8, 422), (9, 464), (10, 1000))
 class Link:
     """What is known of the way to one peer and back."""
 
-    __slots__ = ("samples", "sampled_ms", "usual_ms", "slow_ms", "beats", "_loss")
+    __slots__ = ("samples", "sampled_ms", "usual_ms", "slow_ms", "last_ms", "beats", "_loss")
 
     def __init__(self):
         self.samples: deque[int] = deque(maxlen=SAMPLES_MAX)    # round trips, ms
         self.sampled_ms = 0                                     # when the newest was taken
         self.usual_ms = 0                                       # their median
         self.slow_ms = 0                                        # nine of ten are not slower
+        self.last_ms = 0                                        # measured last, sample or not
         self.beats: deque[int] = deque(maxlen=BEATS_MAX)        # when sent, not answered yet
         self._loss = 0                                          # permille << _LOSS_SHIFT
 
@@ -95,6 +99,7 @@ class Timing:
         self.rtt_ms = 0                         # usual round trip of the bottleneck
         self.bottleneck = 0                     # whose link decides; 0: nobody's, or not known
         self.resumed_ms = -BACKLOG_MS           # when this process's last pause ended
+        self._had_leader = False                # before that, `rtt_ms` may be unknown
         self._low_since_ms: int | None = None   # the need is small since then
         self._low_ms = 0                        # the largest of the small ones
         self._shrink_after_ms = 0               # since then
@@ -105,7 +110,14 @@ class Timing:
 
     def greeted(self, node_id: int, rtt_ms: int, now_ms: int) -> bool:
         """A new connection was greeted; as `sample`."""
-        return self.sample(node_id, min(rtt_ms, SINGLE_MS_MAX), now_ms)
+        rtt_ms = min(rtt_ms, SINGLE_MS_MAX)
+        limited_ms = self._limit_rise(self.links.setdefault(node_id, Link()), rtt_ms)
+        return self.sample(node_id, limited_ms if self._had_leader else rtt_ms, now_ms)
+
+    def _limit_rise(self, link: Link, rtt_ms: int) -> int:
+        """Record a measurement, and return the part of it that the previous one confirms."""
+        before_ms, link.last_ms = max(link.last_ms, self.rtt_ms), rtt_ms
+        return min(rtt_ms, max(_RISE_MAX * before_ms, self._config.election_timeout_ms // 4))
 
     def sample(self, node_id: int, rtt_ms: int, now_ms: int) -> bool:
         """A round trip was measured; whether it counts: `judge` says what follows."""
@@ -136,9 +148,10 @@ class Timing:
         link.answered(sent_ms)
         if sent_ms < self.resumed_ms:
             return False    # this process was paused meanwhile
+        rtt_ms = self._limit_rise(link, max(0, now_ms - sent_ms))
         if link.samples and sent_ms < link.sampled_ms:
             return False    # one of each round trip: what was held up together counts once
-        return self.sample(node_id, max(0, now_ms - sent_ms), now_ms)
+        return self.sample(node_id, rtt_ms, now_ms)
 
     def announcement(self, node_id: int) -> tuple[int, int]:
         """(election timeout, round trip) for that follower, which may be behind a slower link."""
@@ -152,7 +165,7 @@ class Timing:
         """The leader's announcement; what this node measured before it counts no more."""
         self.announced_ms = min(timeout_ms, _ANNOUNCED_MS_MAX)
         self.rtt_ms = min(rtt_ms, _ANNOUNCED_MS_MAX)
-        self._low_since_ms = None
+        self._low_since_ms, self._had_leader = None, True
         self.bottleneck = 0
         if self.links:
             self.links = {}
@@ -160,7 +173,7 @@ class Timing:
 
     def lead(self) -> None:
         """This node leads: what it measures itself counts from now on."""
-        self.announced_ms = 0
+        self.announced_ms, self._had_leader = 0, True
 
     def judge(self, now_ms: int, voters: list[int], needed: int) -> None:
         """Follow what was measured: `needed` of these voters, others than this node, decide."""

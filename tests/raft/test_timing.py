@@ -47,6 +47,24 @@ class TimingTest(unittest.TestCase):
         self.assertEqual(clocked.times, (500, 100))
         self.assertEqual(clocked.timing.rtt_ms, 1)
 
+    def test_a_partition_is_no_round_trip_but_a_slow_link_is(self):
+        for answered_ms, timeout_ms in ((lambda sent: max(5_000, sent + 1), 500),
+                                        (lambda sent: sent + 1_000, 4_000)):
+            timing, announced = Timing(RaftConfig()), []
+            timing.lead()
+            for sent_ms in range(100, 7_000, 100):
+                timing.beat_sent(2, sent_ms)
+                timing.beat_answered(2, sent_ms, answered_ms(sent_ms))
+                announced.append(timing.announcement(2)[0])
+            self.assertEqual(max(announced), timeout_ms)
+
+    def test_nor_is_a_handshake_that_began_in_a_partition(self):
+        clocked = Clocked()
+        clocked.timing.follow(500, 1)
+        clocked.timing.greeted(2, 1_000, 0)
+        clocked.judge()
+        self.assertEqual(clocked.times, (500, 100))
+
     def test_steady_round_trips(self):
         """Four of them, in steps of 100 ms; five heartbeats in it, but one a second at least."""
         for rtt, timeout, heartbeat in ((125, 500, 100), (126, 600, 120), (500, 2000, 400),

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from raftnet.errors import FrameError, MalformedError, PinError
 from raftnet.server.network.loop import READ, WRITE, Loop
 from raftnet.server.network.resolver import LookUp, Resolver, Place
-from raftnet.server.network.sockets import (bear_unacknowledged, dialling_socket,
+from raftnet.server.network.sockets import (bear_unacknowledged, dialling_socket, is_backing_off,
                                             is_connected_to_itself, send_promptly)
 from raftnet.wire.address import parse_address
 
@@ -82,6 +82,11 @@ class Dialer:
     def is_answered(self) -> bool:
         """Whether the name was found (or not) since the last `tick`."""
         return self._look_up is not None and self._look_up.done
+
+    @property
+    def is_backing_off(self) -> bool:
+        """Whether the other machine does not answer the handshake."""
+        return self._sock is not None and is_backing_off(self._sock)
 
     def tick(self, good: Place | None, places_max: int) -> None:
         """Go on where the name's addresses are known now, or where time is up."""

@@ -25,11 +25,13 @@ from raftnet.raft.types import Message
 from raftnet.server.network.connection import Connection
 from raftnet.server.network.dialer import TOO_LATE, Dialer
 from raftnet.server.network.loop import Loop
+from raftnet.server.network.pathprobe import PROBE_MS, PathProbe
 from raftnet.server.network.resolver import Resolver, Place
 from raftnet.server.network.serverinterface import ServerInterface
 from raftnet.server.network.sockets import (bear_unacknowledged, bytes_under_way, follow_rate,
-                                            unacknowledged_ms)
+                                            is_backing_off, unacknowledged_ms)
 from raftnet.wire import requests
+from raftnet.wire.address import parse_address
 from raftnet.wire.frames import HEADER_BYTES, Kind, encode_frame
 from raftnet.wire.raftmessages import encode_message
 
@@ -66,7 +68,7 @@ class Peer:
     __slots__ = ("address", "dial", "good", "connection", "greeted_ms", "greeted_with",
                  "unanswered", "ready", "backoff_ms", "retry_ms", "limit_ms", "asked_ms",
                  "measured", "early", "early_bytes", "was_up", "told_down",
-                 "up_ms", "brief", "connect_ms", "told_mismatch")
+                 "up_ms", "brief", "connect_ms", "told_mismatch", "probe", "is_cut_off")
 
     def __init__(self, address: str, limit_ms: int):
         self.address = address
@@ -90,6 +92,8 @@ class Peer:
         self.up_ms = 0                  # when the greeting of this connection was answered
         self.connect_ms = 0             # how long the TCP handshake of this connection took
         self.brief = 0                  # so many connections in a row ended soon
+        self.probe: PathProbe | None = None
+        self.is_cut_off = False         # the last probe has not got through
 
 
 class Peers:
@@ -107,6 +111,7 @@ class Peers:
         self._peers: dict[str, Peer] = {}
         self._ready: dict[int, Peer] = {}       # by node id: where messages are welcome
         self._encoded: tuple = (None, 0, b"")   # the last message, its kind and frame
+        self._probe_ms = 0                      # when the paths are checked next
         self._names = Resolver(loop.wake, config.look_ups_max)
         self._unacknowledged_ms = unacknowledged_ms(0)
         self._usual_limit_ms = config.dial_timeout_ms   # as the newest dial that succeeded asks for
@@ -180,6 +185,8 @@ class Peers:
         """When `tick` wants to be called again."""
         deadline = now_ms + self._config.dial_backoff_ms_max
         for peer in self._peers.values():
+            if peer.is_cut_off:
+                deadline = min(deadline, self._probe_ms)
             if peer.ready:
                 continue
             if peer.dial is not None:
@@ -193,6 +200,10 @@ class Peers:
 
     def tick(self, now_ms: int) -> None:
         """Dial what is due, give up what takes too long."""
+        if now_ms >= self._probe_ms:
+            self._probe_ms = now_ms + PROBE_MS
+            for peer in self._peers.values():
+                self._probe(peer)
         for peer in list(self._peers.values()):
             if peer.ready:
                 if peer.asked_ms and now_ms - peer.asked_ms >= self._unacknowledged_ms:
@@ -211,6 +222,27 @@ class Peers:
                     self._dial(peer, now_ms)
             elif now_ms >= _regreet_ms(peer):
                 self._greet(peer)
+
+    def _probe(self, peer: Peer) -> None:
+        """Probe the path to a peer whose machine has stopped answering."""
+        if peer.probe is not None:
+            peer.probe.close()
+        if peer.connection is not None:
+            peer.is_cut_off = is_backing_off(peer.connection.sock)
+        elif peer.dial is not None and peer.dial.is_backing_off:
+            peer.is_cut_off = True
+        if peer.good is None:
+            peer.is_cut_off = False
+        elif peer.is_cut_off:
+            peer.probe = PathProbe(self._loop, peer.good, parse_address(peer.address)[1],
+                                   lambda: self._path_healed(peer))
+
+    def _path_healed(self, peer: Peer) -> None:
+        """Dial again at once, unless TCP itself will retry soon."""
+        peer.is_cut_off = False
+        if peer.connection is None or is_backing_off(peer.connection.sock):
+            self._drop(peer, "the network was interrupted")
+            peer.backoff_ms = peer.retry_ms = peer.brief = 0
 
     def _judge_silence(self, peer: Peer, now_ms: int) -> None:
         """Where a frame's length was damaged, its reader waits for bytes that are none of it, and
@@ -417,6 +449,8 @@ class Peers:
         peer.early, peer.early_bytes = [], 0
 
     def _drop(self, peer: Peer, reason: str) -> None:
+        if peer.probe is not None:
+            peer.probe.close()
         if peer.dial is not None:
             peer.dial.close()
             peer.dial = None

@@ -37,6 +37,9 @@ _PROBES_MAX = 10                # then about so many: some may be lost, or answe
 # linux/tcp.h, struct tcp_info: segments that are not acknowledged; milliseconds since data came,
 # and since an acknowledgement did.
 _TCP_INFO = struct.Struct("=24xI24xII") if sys.platform == "linux" else None
+# The same: retransmissions in a row, and the wait before the next one in microseconds.
+_TCP_RETRIES = struct.Struct("=2xB5xI")
+_BACKED_OFF_US = 700_000        # the third wait on a fast path: one or two lost packets are normal
 # What the kernel holds and has not sent can be overtaken by no heartbeat: it may hold what the path
 # carries in this time. Less would leave a fast network idle until the loop comes round again.
 _UNSENT_MS = 250
@@ -172,6 +175,18 @@ def unanswered_ms(sock: socket.socket) -> int | None:
     if unacknowledged:
         return min(data_ms, acknowledgement_ms)
     return 0 if bytes_under_way(sock) else None
+
+
+def is_backing_off(sock: socket.socket) -> bool:
+    """Return whether TCP is retransmitting, with long waits. Only Linux reports this."""
+    if _TCP_INFO is None:
+        return False
+    try:
+        retries, wait_us = _TCP_RETRIES.unpack(
+            sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_RETRIES.size))
+    except (OSError, struct.error):
+        return False
+    return retries > 0 and wait_us >= _BACKED_OFF_US
 
 
 def bytes_under_way(sock: socket.socket) -> int:
