@@ -181,6 +181,7 @@ class SnapshotConfig:
     shrink_factor: int = 4                  # files so many times larger than the state are replaced
     shrink_wait_ms: int = 5_000             # once the state has stopped shrinking for this long
     small_state_bytes: int = 4 * MIB        # is not worth shrinking, and needs no free disk space
+    page_slack_bytes: int = 32 * MIB        # of page files, beyond twice their live bodies
     obsolete_bytes_min: int = 1 * MIB       # that a snapshot must free when disk space is short
     disk_margin_bytes_max: int = 256 * MIB  # kept free in addition to twice the state's size
 

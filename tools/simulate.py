@@ -261,8 +261,8 @@ class Campaign:
         verdict = (f"{len(self.failed)} FAILED: {' '.join(map(str, self.failed))}" if self.failed
                    else "no violation")
         if self.stuck:
-            print(f"{self.stuck} seeds left no quorum of intact nodes, so only safety was checked "
-                  "for them")
+            print(f"{self.stuck} seeds left no quorum of intact nodes or no copy of a message, so "
+                  "only safety was checked for them")
         print(f"{verdict}; {seconds / max(1, self.done):.2f} s per seed")
 
 

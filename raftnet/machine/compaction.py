@@ -10,23 +10,21 @@ A sweep runs in small steps between entries, so it may miss or repeat a message 
 meanwhile. That affects only which pages are freed. Work is counted in bytes that are read.
 """
 
-from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterator
 from weakref import ReferenceType, ref
 
-from raftnet.machine.contents import plainbyid
-from raftnet.machine.contents.expiring import ExpiringSet
-from raftnet.machine.contents.leases import Lease
-from raftnet.machine.contents.message import Message
+from raftnet.errors import DamagedError
 from raftnet.machine.contents.queue import Queue
-from raftnet.machine.paging.page import Body, Page, PagedBody
+from raftnet.machine.contents.walk import walk
+from raftnet.machine.paging.page import Page, PagedBody
 from raftnet.machine.paging.pager import Pager
 
 _WORK_PER_BYTE = 4          # of input; a third of what is read gets freed, so a sweep keeps up
 _VISIT_WORK = 256           # for each message or queue of a walk
 _LOOK_BYTES = 1 << 20       # each call of `look` counts as so much input
-_SLICE = 1_024              # messages in one step
-_PLAIN_SLICES_MAX = 256     # per priority, because finding a slice takes time for each message
+
+ChooseFiles = Callable[[Counter[int]], set[int]]    # gets the used bytes, by the file's number
 
 
 class Compactor:
@@ -45,13 +43,20 @@ class Compactor:
         if self._pager.check(self._by_name.values()) and self.sweep is None:
             self.sweep = _sweep(self._by_name, self._pager)
 
+    def empty_files(self, choose: ChooseFiles) -> None:
+        """Start a sweep that empties whole page files instead of single pages."""
+        self.sweep = _sweep(self._by_name, self._pager, choose)
+
     def advance(self, input_bytes: int) -> None:
         """Do the part of the sweep that is due for so much input. Raises StorageError."""
         store = self._pager.store
         if store is not None and store.failure is None:     # else the copies would fill the memory
             self._work_left += _WORK_PER_BYTE * input_bytes
         while self.sweep is not None and self._work_left > 0:
-            work = next(self.sweep, None)
+            try:
+                work = next(self.sweep, None)
+            except DamagedError:        # no body was changed, and the read has started a repair
+                work = None
             if work is None:
                 self.sweep, self._work_left = None, 0
             else:
@@ -69,19 +74,22 @@ class Compactor:
                 self.advance(_LOOK_BYTES)
 
 
-def _sweep(by_name: dict[bytes, Queue], pager: Pager) -> Iterator[int]:
-    """Empty the written pages of which less than two thirds are used."""
+def _sweep(by_name: dict[bytes, Queue], pager: Pager,
+           choose: ChooseFiles | None = None) -> Iterator[int]:
+    """Empty the written pages of which less than two thirds are used, or the chosen files."""
     used: defaultdict[ReferenceType[Page], int] = defaultdict(int)
-    for bodies in _walk(by_name):
+    for _, _, bodies in walk(by_name):
         for body in bodies:
             if type(body) is PagedBody and body.page.extent is not None:
                 used[ref(body.page)] += len(body)
         yield _VISIT_WORK * (len(bodies) + 1)
+    files = None if choose is None else choose(_by_file(used))
     sparse: defaultdict[Page, list[PagedBody]] = defaultdict(list)
-    for bodies in _walk(by_name):
+    for _, _, bodies in walk(by_name):
         for body in bodies:
-            if (type(body) is PagedBody
-                    and 0 < 3 * used.get(ref(body.page), 0) < 2 * body.page.ends[-1]):
+            if type(body) is PagedBody and (size := used.get(ref(body.page))) and (
+                    3 * size < 2 * body.page.ends[-1] if files is None
+                    else body.page.extent.place.file in files):
                 sparse[body.page].append(body)
         yield _VISIT_WORK * (len(bodies) + 1)
     for page in list(sparse):
@@ -89,20 +97,9 @@ def _sweep(by_name: dict[bytes, Queue], pager: Pager) -> Iterator[int]:
         yield page.ends[-1] + _VISIT_WORK * len(moved)
 
 
-def _walk(by_name: dict[bytes, Queue]) -> Iterator[Sequence[Body]]:
-    """Yield the bodies of all queues in slices. The queues may change between two slices."""
-    for name in list(by_name):
-        yield ()
-        if (queue := by_name.get(name)) is None:
-            continue
-        for entries in queue.by_id.slices(_SLICE) if queue.by_id else ():
-            yield [(entry if type(entry) is Message else entry.message if type(entry) is Lease
-                    else entry[2]).body for entry in entries]
-        for level in (queue, *(queue.levels or {}).values()):
-            if type(level.special) is ExpiringSet:
-                yield from level.special.body_runs()
-            place, count = 0, max(_SLICE, len(level.ids) // _PLAIN_SLICES_MAX)
-            for _ in range(0, len(level.ids), count):
-                if pairs := list(plainbyid.starting_at(level, place, count)):
-                    place = pairs[-1][0] + 1
-                    yield [body for _, body in pairs]
+def _by_file(used: dict[ReferenceType[Page], int]) -> Counter[int]:
+    totals: Counter[int] = Counter()
+    for reference, size in used.items():
+        if (page := reference()) is not None:       # the copies of a topic count only once
+            totals[page.extent.place.file] += min(size, page.ends[-1])
+    return totals

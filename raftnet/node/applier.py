@@ -74,6 +74,8 @@ class Applier:
         state, clock = self._state, self._clock
         if state.machine.is_lent and (self._under_way is None or not self._end_task()):
             return
+        if state.is_stalled:
+            return
         if self._snapshots.needs_machine:       # before it is lent again
             state.due_ms = 0
             return
@@ -135,7 +137,8 @@ class Applier:
     def is_cut(self) -> bool:
         """Whether entries wait because a turn had applied for long enough."""
         raft = self._state.raft
-        return raft is not None and self._state.machine.applied_index < raft.log.commit_index
+        return (raft is not None and not self._state.is_stalled
+                and self._state.machine.applied_index < raft.log.commit_index)
 
     def _read(self) -> None:
         """Old entries, which a start has yet to apply: they are not all kept in memory."""
@@ -183,7 +186,8 @@ class Applier:
         state = self._state
         self.reset(self._snapshots.installed(meta))
         state.founded = state.founded or meta.membership.founded
-        state.actions.say("install", "installed the leader's snapshot up to entry %d", meta.index)
+        state.actions.say("install", "installed %s snapshot up to entry %d",
+                          "a member's" if state.is_stalled else "the leader's", meta.index)
         self.membership_appended()
         self._requests.membership_committed(meta.membership_index)
 

@@ -28,6 +28,7 @@ from raftnet.node.membership.lifecycle import JOIN_RETRY_MS, Lifecycle
 from raftnet.node.membership.memberrequests import MembershipRequests
 from raftnet.node.ports import (
     AskServer, Background, Calendar, Disk, Foreground, Links, StoppedCalendar)
+from raftnet.node.repair.repair import Repair
 from raftnet.node.serving.figures import Figures
 from raftnet.node.serving.gateway import Gateway
 from raftnet.node.serving.questions import Questions
@@ -47,6 +48,7 @@ from raftnet.wire.requests import Hello
 _PROMISES = frozenset((Kind.APPEND_REPLY, Kind.VOTE_REPLY))
 # What changes no deadline by itself.
 _USUAL = frozenset((Kind.APPEND, Kind.APPEND_REPLY, Kind.HEARTBEAT, Kind.HEARTBEAT_REPLY))
+_RARE = frozenset((Kind.INVITE, Kind.JOIN, Kind.CHANGE, Kind.MEMORY, Kind.STATISTICS, Kind.BODIES))
 _FILLED = (Append, Snapshot)        # with what only the files have
 _FAR_MS = 1 << 62
 # Deadlines are looked at so soon after entries came or took effect: they may have set others.
@@ -72,6 +74,7 @@ class Replica:
         self.watches = Watches(config.gateway, state.machine, self.gateway, links.backlog)
         self.access = ConnectionRights(state, self.gateway, self.watches)
         self.snapshots = Snapshots(state, self.gateway)
+        self.repair = Repair(state, self.snapshots)
         self.memory = Memory(state, self.watches, self.snapshots, measure)
         self.reads = Reads(state, self.gateway, self.watches, self.snapshots, self.memory,
                            self.access, clock)
@@ -105,6 +108,7 @@ class Replica:
         self.state.actions.say("connect", "connected to %s, RTT %d ms", address, rtt_ms)
         self.lifecycle.connected(address)
         self.memory.connected(address)
+        self.repair.fetcher.connected(address)
         if raft is not None:
             raft.observe_rtt(hello.node_id, rtt_ms)
             raft.peer_connected(hello.node_id)
@@ -157,6 +161,8 @@ class Replica:
             self.memory.told(address, body)
             return
         self.state.due_ms = 0
+        if self.repair.fetcher.answered(address, kind, body):
+            return
         if kind == Kind.ERROR:
             code, _, text = requests.decode_error(body)
             if code == ErrorCode.UNKNOWN_KIND:      # older programs know all other questions
@@ -199,12 +205,14 @@ class Replica:
                         return
                 if not self.gateway.request(client, request_id, body):
                     self.reads.confirm_request(client, request_id, body)
-        elif kind in (Kind.INVITE, Kind.JOIN, Kind.CHANGE, Kind.MEMORY, Kind.STATISTICS):
+        elif kind in _RARE:
             state.due_ms = 0
             if kind == Kind.MEMORY:
                 self.memory.asked(client, request_id, body)
             elif kind == Kind.STATISTICS:
                 self.questions.asked(client, request_id, body)
+            elif kind == Kind.BODIES:
+                self.repair.donor.asked(client, request_id, body)
             elif kind == Kind.INVITE:
                 self.lifecycle.invited(client, request_id, body)
             else:
@@ -242,6 +250,7 @@ class Replica:
         state.due_ms = _FAR_MS
         if state.raft is not None:
             state.raft.tick(0)
+            self.repair.tick()
             self.leadership.tick()
             self.lifecycle.follow_address()
             self.member_requests.invite()
@@ -260,7 +269,7 @@ class Replica:
                 self._silent = log_silence(state, self._silent)
                 self._paging = log_paging(state, self._paging)
                 state.machine.executor.pager.retry_write()
-                if not state.machine.is_lent:
+                if not (state.machine.is_lent or state.damage.pages):
                     state.machine.compactor.look()
 
     def next_deadline_ms(self) -> int:
@@ -274,7 +283,7 @@ class Replica:
             return now_ms
         if raft is None:
             return self.lifecycle.next_deadline_ms() or now_ms + JOIN_RETRY_MS
-        if (is_free and state.machine.applied_index < raft.log.commit_index
+        if (is_free and state.machine.applied_index < raft.log.commit_index and not state.is_stalled
                 or self.snapshots.is_busy):
             return now_ms       # a turn applies, and builds, so much and no more
         # The core's clock began when it did.

@@ -12,6 +12,7 @@ from raftnet.config import Config
 from raftnet.errors import ErrorCode
 from raftnet.machine.machine import Machine
 from raftnet.machine.paging.pager import Pager
+from raftnet.node.damage import Damage
 from raftnet.node.logs.actionlog import ActionLog
 from raftnet.node.membership.bootstrap import Founders
 from raftnet.node.membership.joining import Asking
@@ -30,6 +31,7 @@ from raftnet.wire.operations import STATE_VERSION
 from raftnet.wire.requests import NO_CLUSTER
 from raftnet.wire.statistics import Table
 
+REPAIRING = "this node is repairing damaged pages: retry, or run `raftnet why`"
 _STRANGER_MS = 10_000           # so long a node that is no member, but was heard, can be answered
 
 
@@ -46,6 +48,7 @@ class Start:
     quorum_rule: int = QuorumRule.MAJORITY
     join_flags: int = 0     # of wire.joining
     is_secured: bool = False    # the node has a secret, so every connection needs a grant
+    heals: bool = True          # False: it stops instead of copying data from the other members
 
     @property
     def others(self) -> list[str]:
@@ -95,6 +98,8 @@ class NodeState:
         self.raft: Raft | None = None   # while RUNNING
         self.time: ReplicatedTime | None = None     # likewise
         self.machine = self._load_machine()
+        self.damage = Damage()
+        self.is_stalled = False         # nothing is applied until damaged pages are repaired
         self.founded = False            # a membership that says so is committed
         self.removed = False            # a member said that this node was removed
         self.led_until_ms = 0           # this node's clock, when it ceased to lead
@@ -116,6 +121,7 @@ class NodeState:
         snapshot, pages, extents = self.store.snapshot, self.pages, None
         if pages is not None:
             if snapshot is not None and snapshot.pages:
+                pages.report_damage(self.store.damaged_pages)
                 extents = pages.adopt(snapshot.meta.index, snapshot.pages)
             pages.sweep([] if snapshot is None else snapshot.pages)
         if snapshot is None:
@@ -286,6 +292,8 @@ class NodeState:
                 return ErrorCode.NOT_LEADER, "this node was removed from the cluster"
             return (ErrorCode.NOT_LEADER,
                     f"the leader is {leader}" if leader else "no leader is known at the moment")
+        if self.is_stalled:
+            return ErrorCode.NOT_READY, REPAIRING
         if not raft.leads_ready or self.machine.applied_index < raft.term_start_index:
             return ErrorCode.NOT_READY, ("the leader was just elected and has not committed an "
                                          "entry yet")

@@ -264,9 +264,9 @@ class Raft:
 
     def snapshot_made(self, meta: SnapshotMeta) -> None:
         """This is the node's snapshot now: for followers that are behind the log, which the caller
-        may compact up to it. Nothing where it is not newer than what the core knows."""
+        may compact up to it. Nothing where it is older than what the core knows."""
         assert meta.index <= self.log.applied_index
-        if self.log.snapshot is None or meta.index > self.log.snapshot.index:
+        if self.log.snapshot is None or meta.index >= self.log.snapshot.index:
             self.log.snapshot = meta
 
     def snapshot_received(self, meta: SnapshotMeta) -> bool:
@@ -389,7 +389,7 @@ class Raft:
         self.messages = kept + self.messages if self.messages else kept
         if self.incoming is not None:
             self.received = install.written(self, number) or self.received
-            self.news = self.news or self.received is not None
+            self.news = self.news or self.received is not None or self.incoming.is_fetched
         if self.role is Role.LEADER:
             leader.maybe_commit(self)
         if log.memory_bytes > self.config.log_memory_bytes_max:

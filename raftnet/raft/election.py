@@ -51,7 +51,9 @@ def may_campaign(raft) -> bool:
     One that is removed by an entry that may not be committed still may, without a vote of its own:
     where nobody else holds that entry, nobody else can win (thesis 4.2.2, figure 4.6).
     """
-    log = raft.log
+    log, incoming = raft.log, raft.incoming
+    if incoming and incoming.is_fetched and incoming.next_offset == incoming.identity.size:
+        return False        # only a follower installs a snapshot
     return not (raft.disk_overdue or raft.disk_full or raft.removed) and (
         log.membership.is_voter(raft.node_id)
         or (log.membership_index > log.commit_index

@@ -9,6 +9,9 @@ others. Until that job is done the old state stands. While one is verified, noth
 received. A snapshot that is refused as damaged is sent again after growing waits; the leader's
 caller is told, since it may be the leader's own file that is bad.
 
+A stalled node may instead fetch a snapshot from any member. Its log has committed that snapshot's
+last entry already, so it keeps all later entries, and the leader is not involved.
+
 The leader ends a transfer when the follower acknowledges what the log can go on from. Bytes are the
 caller's, see core.py. Progress of one follower is in progress.py, replacing the log in log.py.
 """
@@ -17,7 +20,7 @@ from dataclasses import dataclass, field
 
 from raftnet.raft import election
 from raftnet.raft.progress import Progress
-from raftnet.raft.types import AppendReply, Snapshot, SnapshotId, SnapshotMeta, SnapshotReply
+from raftnet.raft.types import AppendReply, Role, Snapshot, SnapshotId, SnapshotMeta, SnapshotReply
 
 _WAIT_MS_MAX = 60_000       # before the same snapshot is begun anew
 
@@ -30,7 +33,7 @@ def send_chunks(raft, node_id: int, progress: Progress) -> None:
     newest = raft.log.snapshot
     waits = raft.now_ms < progress.snapshot_from_ms
     if (progress.snapshot is None or progress.snapshot.index <= progress.match_index
-            or waits and progress.snapshot.index < newest.index):
+            or waits and progress.snapshot.identity != newest.identity):
         # The first one, or the log was cut further meanwhile, or what failed was replaced.
         assert newest is not None and newest.index >= raft.log.base_index, "what is cut is in it"
         progress.begin_snapshot(newest)
@@ -118,6 +121,27 @@ class Incoming:
     last_job: int = 0               # the disk job with the last bytes; 0: not made yet
     written: bool = False           # all are: to be verified by the caller
     verified: SnapshotMeta | None = None    # it is: to be installed
+    is_fetched: bool = False        # by this node, instead of being sent by the leader
+    writing_job: int = 0            # the newest disk job with bytes of it, until that is done
+
+
+def begin_fetch(raft, identity: SnapshotId) -> Incoming | None:
+    """Start to receive a snapshot through `add_fetched`. Returns None if it cannot be used."""
+    log = raft.log
+    if (is_wanted(raft, raft.incoming) or log.term_at(identity.index) != identity.term
+            or not log.snapshot_index <= identity.index <= log.commit_index):
+        return None
+    raft.incoming = Incoming(identity, raft.current_term, is_fetched=True)
+    return raft.incoming
+
+
+def add_fetched(raft, data: bytes) -> None:
+    """Add the next bytes. A leader steps down after the last ones."""
+    incoming = raft.incoming
+    incoming.pieces.append(data)
+    incoming.next_offset += len(data)
+    if incoming.next_offset == incoming.identity.size and raft.role is not Role.FOLLOWER:
+        raft.become_follower(raft.current_term, 0)
 
 
 def on_snapshot(raft, sender: int, message: Snapshot) -> None:
@@ -128,11 +152,14 @@ def on_snapshot(raft, sender: int, message: Snapshot) -> None:
         return
     election.follow(raft, sender, message.term)
     incoming = raft.incoming
+    is_fetching = incoming is not None and incoming.is_fetched
     if message.index <= log.commit_index:
-        if incoming is not None and incoming.identity.index <= log.commit_index:
+        if incoming is not None and not is_fetching and incoming.identity.index <= log.commit_index:
             raft.incoming = None
         _acknowledge(raft, sender, message.index)
         return
+    if is_fetching:
+        return          # the leader asks again
     if incoming is not None and incoming.identity != identity:
         if is_wanted(raft, incoming):
             return      # it is whole, and must not be disturbed
@@ -168,7 +195,7 @@ def _acknowledge(raft, leader_id: int, index: int) -> None:
 def is_wanted(raft, incoming: Incoming | None) -> bool:
     """Whether that snapshot is whole, and this node still needs it."""
     return (incoming is not None and incoming.written
-            and incoming.identity.index > raft.log.commit_index)
+            and (incoming.is_fetched or incoming.identity.index > raft.log.commit_index))
 
 
 def take_chunk(raft, job: int) -> tuple[int, bytes] | None:
@@ -178,6 +205,7 @@ def take_chunk(raft, job: int) -> tuple[int, bytes] | None:
         return None
     data = b"".join(incoming.pieces)
     incoming.pieces.clear()
+    incoming.writing_job = job
     if incoming.next_offset == incoming.identity.size:
         incoming.last_job = job
     return incoming.next_offset - len(data), data
@@ -186,6 +214,8 @@ def take_chunk(raft, job: int) -> tuple[int, bytes] | None:
 def written(raft, job: int) -> SnapshotId | None:
     """The jobs up to that one are done; which snapshot is whole by that."""
     incoming = raft.incoming
+    if incoming is not None and incoming.writing_job <= job:
+        incoming.writing_job = 0
     if incoming is None or incoming.written or not 0 < incoming.last_job <= job:
         return None
     incoming.written = True
@@ -198,7 +228,7 @@ def refuse(raft, identity: SnapshotId) -> None:
     if incoming is None or not incoming.written or incoming.identity != identity:
         return
     raft.incoming = None
-    if raft.leader_id:
+    if raft.leader_id and not incoming.is_fetched:
         # Behind the answers that wait, which would take it back.
         raft.send_after_sync(raft.leader_id, SnapshotReply(
             raft.current_term, identity.index, identity.term, identity.checksum, 0, 0, True))
@@ -223,6 +253,6 @@ def begin_at_verified(raft) -> None:
     # All that was decided so far is for the old log, and its promises for the jobs up to here.
     raft.queue_job()
     raft.log.restore(meta)
-    if raft.leader_id:
+    if raft.leader_id and not incoming.is_fetched:
         raft.send_after_sync(raft.leader_id, AppendReply(raft.current_term, True, meta.index))
     raft.queue_job(meta)

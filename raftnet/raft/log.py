@@ -44,6 +44,7 @@ class RaftLog:
         self.last_index = base_index
         self.epoch = 0                          # raised by every truncation and every install
         self.rewound = False                    # what is handed to the disk next replaces entries
+        self.is_stalled = False                 # set by the caller: it applies nothing for now
         if entries and entries[0].index > base_index + 1:
             self._skip(entries[0].index, term_runs, memberships)
         for entry in entries:
@@ -229,7 +230,9 @@ class RaftLog:
     def restore(self, meta: SnapshotMeta) -> None:
         """Begin at that snapshot; what follows it stays where the log holds its last entry, else
         nothing of the log does (Raft 7). All must have been handed to the disk before."""
-        assert meta.index > self.commit_index, "a snapshot never takes a node back"
+        assert meta.index > self.commit_index or (
+            self.is_stalled and meta.index >= self.snapshot_index
+            and self.term_at(meta.index) == meta.term), "a snapshot never takes a node back"
         assert self.handed_index == self.last_index and not self.rewound
         if self.term_at(meta.index) == meta.term:
             self._begin(meta.index, meta.term)
@@ -245,7 +248,7 @@ class RaftLog:
             self.last_index = self.handed_index = meta.index
         self.snapshot = meta
         self._begin_memberships(meta)
-        self.commit_index = self.applied_index = meta.index
+        self.commit_index, self.applied_index = max(self.commit_index, meta.index), meta.index
         self.epoch += 1
 
     def _begin(self, base_index: int, base_term: int) -> None:
@@ -261,10 +264,10 @@ class RaftLog:
 
     def trim_memory(self, bytes_max: int) -> None:
         """Forget the oldest entries in memory where they are over `bytes_max`, down to half of it;
-        only those that are applied and stable: they are in the file."""
+        only those that are stable, so that they are in the file, and not about to be applied."""
         if self.memory_bytes <= bytes_max:
             return
-        limit = min(self.applied_index, self.stable_index)
+        limit = min(self.commit_index if self.is_stalled else self.applied_index, self.stable_index)
         count = size = 0
         for entry in self._entries:
             if entry.index > limit or self.memory_bytes - size <= bytes_max // 2:

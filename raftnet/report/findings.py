@@ -15,6 +15,7 @@ from raftnet.config import MemoryConfig
 from raftnet.raft.membership import QUORUM_RULE_NAMES, QuorumRule, quorum
 from raftnet.report.clusterview import Finding, ClusterView
 from raftnet.report.securing import with_secret
+from raftnet.report.damagefindings import nodes_with
 from raftnet.report.statusview import duration
 from raftnet.wire.requests import UNKNOWN_AGE, MemberStatus, NodeStatus
 from raftnet.wire.text.limits import (SHORT_DISK, SHORT_DISK_ADVICE, SHORT_DISK_COLUMNS, is_shared,
@@ -317,6 +318,8 @@ def slow_nodes(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
             yield Finding("disk_stands", f"the disk of {status.address} has stalled: {waiting:,} "
                           "entries are waiting to be synced", "Check whether the disk is full, "
                           "failing or overloaded", address=status.address)
+        if status.address in nodes_with(now, "damaged_pages"):
+            continue        # the repair explains why it applies nothing
         waiting = status.commit_index - status.applied_index
         if waiting > 0 and (first or earlier and earlier.applied_index == status.applied_index
                             and earlier.commit_index > earlier.applied_index):

@@ -33,6 +33,9 @@ KINDS = {
     "not_heard_by_leader": Kind(SOON, "The leader cannot reach {}."),
     "not_heard": Kind(SOON, "{} is unreachable."),
     "heals": Kind(SOON, "{} is recovering from damaged files."),
+    "repairing": Kind(SOON, "{} is repairing damaged pages."),
+    "repair_stuck": Kind(NOW, "{} has damaged messages, and finds no good copy."),
+    "repaired": Kind(SOON, "{} has repaired damaged pages."),
     "disk_full": Kind(SOON, "The disk of {} is full."),
     "disk_nearly_full": Kind(
         NOW, "The disk of {} is nearly full: new messages and keys are refused."),

@@ -21,6 +21,7 @@ from raftnet.errors import MalformedError, NoAnswerError, RaftnetError, RefusedE
 from raftnet.raft.membership import QUORUM_RULE_NAMES, QuorumRule, quorum
 from raftnet.report import clockfindings, findings, securing, shardfindings, storeview
 from raftnet.report.clusterview import Finding, Look, ClusterView
+from raftnet.report.damagefindings import damaged_pages
 from raftnet.report.largestfindings import largest_queues
 from raftnet.report.queuefindings import queue_notes
 from raftnet.report.schedulefindings import skipped_ticks, stuck_schedules
@@ -251,10 +252,15 @@ def _no_quorum(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
     missing = [member for member in now.voters if not now.runs(member) and member not in lost]
     count = now.needed - len(now.running_voters)
     who = "; ".join(f"{member.address} ({now.why_missing(member)})" for member in missing)
+    advice = f"Start at least {count} of the missing nodes, each {AS_BEFORE}"
+    emptied = [member for member in missing if member.address in now.look.answered]
+    if len(missing) - len(emptied) < count:
+        advice = (f"Stop the node at {_names(emptied)}, which runs without the member's data. "
+                  f"{advice}. If that data is gone, create a new cluster from a backup or from "
+                  f"another node's data directory. {_RESTORE}")
     yield Finding("no_quorum", f"no quorum: {findings.voters_are(len(now.running_voters), now)} "
                   f"running and {now.needed} are needed{rule}, so no write can be committed; "
-                  f"missing: {who}", f"Start at least {count} of the missing nodes, each "
-                  f"{AS_BEFORE}", address=missing[0].address)
+                  f"missing: {who}", advice, address=missing[0].address)
 
 
 def _only_healing(now: ClusterView, healing: dict[str, NodeStatus]) -> Finding:
@@ -266,7 +272,8 @@ def _only_healing(now: ClusterView, healing: dict[str, NodeStatus]) -> Finding:
     text = (f"no leader can be elected: {', '.join(healing)} moved damaged files aside, and no "
             "responding node has the cluster's data")
     if not silent:
-        return Finding("quorum_lost", text, f"Create a new cluster from a backup. {_RESTORE}",
+        return Finding("quorum_lost", text, "Create a new cluster from a backup, or from a stopped "
+                       f"node's data directory with its damaged-* files. {_RESTORE}",
                        address=next(iter(healing)))
     reasons = ", ".join(f"{contact} ({now.reason(contact)})" for contact in silent)
     return Finding("quorum_lost", f"{text}; no response from {reasons}", "Start the nodes that "
@@ -351,6 +358,6 @@ def _strangers(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
 
 
 _RULES = (queue_notes, _several_clusters, _digests, _same_identity, securing.refusals, _founding,
-          _no_quorum, _no_leader, shardfindings.own_state, _strangers, *findings.RULES,
-          largest_queues, stuck_schedules, securing.rounds, clockfindings.differing_clocks,
-          clockfindings.expiring_tokens, skipped_ticks)
+          _no_quorum, _no_leader, shardfindings.own_state, _strangers, damaged_pages,
+          *findings.RULES, largest_queues, stuck_schedules, securing.rounds,
+          clockfindings.differing_clocks, clockfindings.expiring_tokens, skipped_ticks)

@@ -22,6 +22,7 @@ from raftnet.input.quantities import SIZE_FORMS, read_size, read_time
 from raftnet.input.repeats import RepeatWarningParser
 from raftnet.input.words import Names, meant_words, names_of
 from raftnet.node.logs.actionlog import FORMATS, LEVELS, WARNING, ActionLog
+from raftnet.node.repair.alone import is_alone, repair_alone
 from raftnet.node.snapshots.restore import restore
 from raftnet.node.state import Start
 from raftnet.raft.membership import QUORUM_RULE_NAMES
@@ -36,6 +37,7 @@ from raftnet.storage.defaultpaths import (PARENT_NAME, directory_name, installed
 from raftnet.storage.disk import Disk
 from raftnet.storage.healing import open_store
 from raftnet.storage.metafile import IDENTITY_NAME
+from raftnet.storage.pagefiles import PageFiles
 from raftnet.storage.store import Store
 from raftnet.wire.address import parse_address
 
@@ -48,7 +50,7 @@ _MEMORY_MIN = 64 << 20          # an empty node has about half of it
 _HEARTBEAT_S_MIN, _HEARTBEAT_S_MAX = 0.1, 10
 _NO_MACHINE = ("{0} is a wildcard address, which other nodes cannot connect to: use this node's "
                "real address as ADDRESS, and add --bind {0}")
-_FLAGS = ("insecure", "log_all", "no_healing")
+_FLAGS = ("insecure", "log_all", "no_healing", "accept_loss")
 _DESCRIPTION = """\
 Run one node of a raftnet cluster. Press Ctrl-C to stop it.
 
@@ -187,9 +189,12 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--restore", metavar="PATH", type=_path,
                         help="create a single-node cluster from a backup file or from a stopped "
                         "node's data directory; requires a new data directory")
+    parser.add_argument("--accept-loss", action="store_true",
+                        help="with --restore DIR: leave out the messages in damaged pages, list "
+                        "them, and end their jobs as failed")
     parser.add_argument("--no-healing", action="store_true",
-                        help="refuse to start if files are damaged (default: set the files aside "
-                        "and rejoin as a new node)")
+                        help="refuse to start if files are damaged (default: recover the data "
+                        "from the other members)")
     parser.add_argument("--secret", metavar="FILE", type=_path, action="append",
                         help="require TLS and tokens, using this file from `raftnet secret new`; "
                         "to rotate the secret, pass the option twice, new file first (default: "
@@ -299,6 +304,9 @@ def main(argv: list[str] | None = None, installed: bool = False,
     if arguments.restore and (arguments.join or arguments.cluster):
         parser.error("--restore creates a single-node cluster and cannot be combined with --join "
                      "or --cluster: start the other nodes with --join afterwards")
+    if arguments.accept_loss and not arguments.restore:
+        parser.error("--accept-loss needs --restore: pass the damaged directory to --restore, and "
+                     "a new one to --data")
     if arguments.join == address:
         parser.error("a node cannot join itself: pass another node's address to --join, or omit "
                      "--join to create a cluster")
@@ -341,15 +349,16 @@ def _run(address: str, arguments: argparse.Namespace, foreign: Foreign | None,
                 arguments.data)
     rule = next(r for r, name in QUORUM_RULE_NAMES.items() if name == arguments.quorum)
     start = Start(address, arguments.cluster or [], arguments.join or "", rule,
-                  is_secured=security is not None)
+                  is_secured=security is not None, heals=not arguments.no_healing)
     server = None
     try:
-        store = _open(Disk(arguments.data), address, arguments, config, actions)
+        store, repaired = _open(Disk(arguments.data), address, arguments, config, actions)
         if security is not None:
             mark_secured(store.disk)
             _log_security(security, foreign, actions)
         _check_original(store, start, config.net, security, actions)
         server = Server(config, store, start, actions, arguments.bind or "", foreign, security)
+        server.replica.state.damage.found = repaired
         if _is_everywhere(address) and not server.is_known_at(address):
             raise RaftnetError(_NO_MACHINE.format(address))
         listening = server.listening()
@@ -378,20 +387,31 @@ def _run(address: str, arguments: argparse.Namespace, foreign: Foreign | None,
 
 
 def _open(disk: Disk, address: str, arguments: argparse.Namespace, config: Config,
-          actions: ActionLog) -> Store:
-    """The data directory, restored first where that is asked for."""
+          actions: ActionLog) -> tuple[Store, int]:
+    """Open the data directory, after a restore if one is asked for. Also returns the number of
+    pages that were repaired."""
     def make_node_id() -> int:
         return random.SystemRandom().randint(1, 2**64 - 1)
 
     def report(text: str) -> None:
         actions.say("storage", "%s", text)
 
+    def warn(text: str) -> None:
+        actions.say("restore", "%s", text, level=WARNING)
+
+    def open_files() -> Store:
+        return open_store(disk, [arguments.join or "", *(arguments.cluster or [])], address,
+                          make_node_id, report, config.raft.log_memory_bytes_max,
+                          arguments.no_healing)
+
     if arguments.restore:
-        restore(disk, arguments.restore, address, make_node_id, config, report,
-                lambda text: actions.say("restore", "%s", text, level=WARNING))
-    contacts = [arguments.join or "", *(arguments.cluster or [])]
-    return open_store(disk, contacts, address, make_node_id, report,
-                      config.raft.log_memory_bytes_max, arguments.no_healing)
+        restore(disk, arguments.restore, address, make_node_id, config, report, warn,
+                arguments.accept_loss)
+    store = open_files()
+    if not (store.damaged_pages and is_alone(store)):
+        return store, 0
+    repair_alone(store, config, PageFiles(disk), os.urandom(16), warn)
+    return open_files(), len(store.damaged_pages)
 
 
 def _log_security(security: "Security", foreign: Foreign | None, actions: ActionLog) -> None:

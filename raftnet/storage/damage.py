@@ -13,6 +13,7 @@ first, so a crash at any point does no harm. A damaged marker is damage too; the
 `readable_membership` gives no membership, so that nothing is set aside because of it.
 """
 
+import re
 import struct
 from typing import NamedTuple
 from zlib import crc32
@@ -20,6 +21,7 @@ from zlib import crc32
 from raftnet.errors import CorruptFileError, MalformedError, StorageError
 from raftnet.raft.entry import EntryKind
 from raftnet.raft.membership import Membership, decode_membership
+from raftnet.storage.disk import Disk
 from raftnet.storage.logfile import LOG_NAME, NEW_LOG_NAME
 from raftnet.storage.metafile import (FORMAT, IDENTITY_NAME, META_NAME, NEW_SUFFIX, check_format,
                                       read_identity, refuse_older, write_renamed)
@@ -144,6 +146,24 @@ def _next_number(disk) -> int:
         if name.startswith(DAMAGED_PREFIX) and number.isdecimal():
             numbers.append(int(number))
     return 1 + max(numbers)
+
+
+def sets_aside(disk) -> list[str]:
+    """Return the names, such as "damaged-1", of the sets that have a log, the oldest first."""
+    found = [re.fullmatch(rf"({DAMAGED_PREFIX}([0-9]+))\.{LOG_NAME}", name) for name in disk.list()]
+    return [match[1] for match in sorted(filter(None, found), key=lambda match: int(match[2]))]
+
+
+class SetAside(Disk):
+    """Reads one set of files under their original names."""
+
+    def __init__(self, directory: str, name: str):
+        super().__init__(directory)
+        self._prefix = name + "."
+
+    def path(self, name: str) -> str:
+        """Return the path that the file has now."""
+        return super().path(self._prefix + name)
 
 
 # --- whom to ask

@@ -5,6 +5,8 @@ its files are set aside, and the node comes back as a new one, a learner. Under 
 neither votes nor acknowledges any more: nobody can know what it had promised. The cluster replaces
 that identity by an entry. Where nobody else holds the data, or the others are too few to decide on
 that entry, the node refuses to start and says what to do.
+
+Damaged pages cost no promise, so nothing is set aside for them (node/repair/).
 """
 
 from collections.abc import Callable
@@ -25,12 +27,17 @@ def open_store(disk, contacts: list[str], own_address: str, make_node_id: Callab
     Raises as Store.open: StorageError with what to do, where nobody else is known or `refuse`.
     """
     try:
-        return Store.open(disk, make_node_id, report, memory_bytes)
+        store = Store.open(disk, make_node_id, report, memory_bytes)
     except DamagedError as error:
         if isinstance(error, CorruptFileError) and error.path == disk.path(HEALING_NAME):
             raise               # where it belongs is what cannot be read
         _set_aside(disk, error, contacts, own_address, report, refuse)
-    return Store.open(disk, make_node_id, report, memory_bytes)
+        return Store.open(disk, make_node_id, report, memory_bytes)
+    if refuse and store.damaged_pages:
+        store.close()
+        raise StorageError(f"{next(iter(store.damaged_pages.values()))}; to repair the damaged "
+                           "pages, start without --no-healing")
+    return store
 
 
 def _set_aside(disk, error: DamagedError, contacts: list[str], own_address: str, report: Report,

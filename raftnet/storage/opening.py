@@ -4,6 +4,7 @@ Rules: nothing is changed before all files are found whole, except that provisio
 what an install left is finished, the torn tail is cut, and log, meta and directory are synced; only
 then may the node speak. Without identity there is no history: what founding, joining, restoring or
 forgetting left is dropped, but nothing that could be the history of a lost identity.
+Damaged pages do not prevent opening, because the node can repair them.
 """
 
 from collections.abc import Callable
@@ -33,6 +34,7 @@ class Opened(NamedTuple):
     snapshot: SnapshotFile | None
     identity: Identity | None       # None: no history
     healing: Healing | None
+    damaged_pages: dict[pagetable.Place, str]       # of the snapshot, with their errors
 
 
 def open_directory(disk, make_node_id: Callable[[], int], report: Report,
@@ -56,7 +58,9 @@ def open_directory(disk, make_node_id: Callable[[], int], report: Report,
     if disk.exists(UNFINISHED_NAME):
         disk.sync_directory()
         disk.remove(UNFINISHED_NAME)
-    if disk.exists(pagetable.SUSPECT_NAME):
+    if opened.damaged_pages:
+        disk.close(disk.open(pagetable.SUSPECT_NAME))
+    elif disk.exists(pagetable.SUSPECT_NAME):
         disk.remove(pagetable.SUSPECT_NAME)     # the snapshot does not need the damaged page
     disk.sync_directory()
     return opened
@@ -86,6 +90,7 @@ def _open_with_history(disk, identity: Identity, report: Report, memory_bytes: i
         raise CorruptFileError(disk.path(IDENTITY_NAME), 0, "its node id differs from the id in "
                                "meta: the files come from different data directories")
     snapshot = _open_snapshot(disk, identity, report)
+    damaged_pages = {} if snapshot is None else _check_pages(disk, snapshot)
     log, replayed = LogFile.open(disk, identity.node_id, report, memory_bytes)
     old_log = None
     if not _fits(disk, snapshot, log):
@@ -102,7 +107,7 @@ def _open_with_history(disk, identity: Identity, report: Report, memory_bytes: i
     log.settle(report)
     meta.log_end = log.last
     meta.count_start(meta.hard_state)
-    return Opened(meta, log, replayed, snapshot, identity, None)
+    return Opened(meta, log, replayed, snapshot, identity, None, damaged_pages)
 
 
 def _open_snapshot(disk, identity: Identity, report: Report) -> SnapshotFile | None:
@@ -114,25 +119,27 @@ def _open_snapshot(disk, identity: Identity, report: Report) -> SnapshotFile | N
     if snapshot.cluster_id != identity.cluster_id:
         raise CorruptFileError(path, 0, "the snapshot belongs to a different cluster")
     snapshot.verify_checksum()
-    _check_pages(disk, snapshot)
     report(f"{path}: verified up to entry {snapshot.meta.index} of term {snapshot.meta.term}, "
            f"{snapshot.file_bytes} bytes")
     return snapshot
 
 
-def _check_pages(disk, snapshot: SnapshotFile) -> None:
-    """Check the sizes of the page files. Read the pages only if the last run found damage."""
+def _check_pages(disk, snapshot: SnapshotFile) -> dict[pagetable.Place, str]:
+    """Return the damaged pages. They are read only if a file is missing or too short, or if the
+    last run found damage."""
     ends = {place.file: place.offset + place.size for place in sorted(snapshot.pages)}
     for number, end in ends.items():
+        if not disk.exists(pagetable.file_name(number)):
+            return snapshot.damaged_pages()
         handle = pagetable.open_file(disk, number)
         size = disk.size(handle)
         disk.close(handle)
         if size < end:
-            raise CorruptFileError(disk.path(pagetable.file_name(number)), size,
-                                   f"the file was truncated: the snapshot needs {end} bytes")
-    if disk.exists(pagetable.SUSPECT_NAME):
-        for _ in snapshot.page_pieces():
-            pass
+            text = str(CorruptFileError(disk.path(pagetable.file_name(number)), size,
+                                        f"the file was truncated: the snapshot needs {end} bytes"))
+            return {place: text if place.file == number and place.offset + place.size > size
+                    else error for place, error in snapshot.damaged_pages().items()}
+    return snapshot.damaged_pages() if disk.exists(pagetable.SUSPECT_NAME) else {}
 
 
 def _fits(disk, snapshot: SnapshotFile | None, log: LogFile) -> bool:
@@ -205,7 +212,7 @@ def _open_without_history(disk, make_node_id, report: Report) -> Opened:
     meta.log_end = (0, 0)
     meta.count_start(meta.hard_state)    # the floor first: no log may lie below it
     log = LogFile.create(disk, meta.state.node_id)
-    return Opened(meta, log, _NOTHING, None, None, None)
+    return Opened(meta, log, _NOTHING, None, None, None, {})
 
 
 def _refuse_other_data(disk) -> None:

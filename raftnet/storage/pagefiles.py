@@ -18,6 +18,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import pairwise
+from typing import NamedTuple
 from zlib import crc32
 
 from raftnet.errors import DamagedError, DiskFullError, StorageError
@@ -33,6 +34,8 @@ from raftnet.storage.pagetable import (
 from raftnet.storage.pagethread import PageThread
 from raftnet.storage.snapshot import MADE_PREFIX
 
+RESTART_ADVICE = ("check the disk, then restart the node, which recovers the data from its log or "
+                  "from the other members")
 _Life = tuple[int, int, int, int, int, int]     # file, offset, size, end, first and last epoch
 
 
@@ -51,7 +54,17 @@ class _File:
     name: str           # "" if it is temporary
     handle: int
     size: int = 0
-    pages: int = 0      # that are not freed yet
+    pages: dict[int, Place] = field(default_factory=dict)       # not freed yet, by offset
+    added: int = 0      # bytes of all its pages so far
+    dead: int = 0       # and of those that have died
+
+
+class Usage(NamedTuple):
+    """The apparent size of a file, and the bytes of its live and dead pages."""
+
+    size: int
+    live: int
+    dead: int
 
 
 class Extent:
@@ -68,6 +81,11 @@ class Extent:
         self._lives.ended.append((*self.place[:3], self._end, self._born, self._lives.epoch))
 
 
+def borrowed(place: Place) -> Extent:
+    """Return an extent that reads a pinned page without keeping it alive."""
+    return Extent(place, 0, _Lives())
+
+
 class PageFiles:
     """The page files of one process. With `is_temporary`, new files have no name, and the caller
     does the background work at once. Otherwise a thread starts with the first such work."""
@@ -81,7 +99,9 @@ class PageFiles:
 
     def __init__(self, disk: Disk, is_temporary: bool = False) -> None:
         self.live_bytes = 0                 # of the pages that are not known to be dead
+        self.failures: deque[tuple[Place, str]] = deque()       # failed reads, for the repair
         self._disk = disk
+        self._skipped = 0                   # new files get higher numbers
         self._is_temporary = is_temporary
         self._is_kept = self._is_forked = False
         self._files: dict[int, _File] = {}
@@ -105,7 +125,8 @@ class PageFiles:
             if place.file not in self._files:
                 self._add(_File(place.file, file_name(place.file),
                                 open_file(self._disk, place.file)))
-            self._files[place.file].pages += 1
+            self._files[place.file].pages[place.offset] = place
+            self._files[place.file].added += place.size
             self.live_bytes += place.size
         ends = {place: self._whole_blocks(place.offset + place.size) for place in places}
         ends |= {place: following.offset for place, following in pairwise(sorted(places))
@@ -129,12 +150,24 @@ class PageFiles:
                 return
             extents.extend(self._adopt(
                 index, [place._replace(file=number) for place in places], number))
+            self._files[number].size = places[-1].offset + places[-1].size
 
         self.run(work)
         self.wait()
         if refusals:
             raise DiskFullError(refusals[0])
         return extents
+
+    def report_damage(self, damaged: dict[Place, str]) -> None:
+        """Report pages that a start found damaged. A missing file is created empty, so that its
+        pages can be adopted."""
+        self.failures.extend(damaged.items())
+        for number in sorted({place.file for place in damaged}):
+            self._disk.close(self._disk.open(file_name(number)))
+
+    def skip_existing(self) -> None:
+        """Write to none of the existing files. Call this instead of `sweep`."""
+        self._skipped = max(map(file_number, self._disk.list()))
 
     def sweep(self, places: list[Place]) -> None:
         """Free everything except the adopted pages. Replaying the log writes newer pages again."""
@@ -170,15 +203,15 @@ class PageFiles:
             raise
         extents = []
         for piece in pieces:
-            place = Place(file.number, file.size, len(piece), crc32(piece))
+            place = file.pages[file.size] = Place(file.number, file.size, len(piece), crc32(piece))
             file.size += self._whole_blocks(len(piece))
             extents.append(Extent(place, file.size, self._lives))
             self.live_bytes += len(piece)
-        file.pages += len(pieces)
+            file.added += len(piece)
         return extents
 
     def _create(self) -> _File:
-        number = max(self._files, default=0) + 1
+        number = max([self._skipped, *self._files]) + 1
         if self._is_temporary:
             file = _File(number, "", self._disk.open_temporary())
         else:
@@ -199,7 +232,7 @@ class PageFiles:
         return self.read_place(extent.place)
 
     def read_place(self, place: Place) -> bytes:
-        """Return a page that is alive or pinned. Raises DamagedError: the node must stop."""
+        """Return a page that is alive or pinned. Raises DamagedError, and notes the failure."""
         disk, file = self._disk, self._files[place.file]
         try:
             return verified(disk.read_at(file.handle, place.offset, place.size), place,
@@ -208,8 +241,35 @@ class PageFiles:
             with contextlib.suppress(StorageError):     # else the next failed read tries again
                 if file.name:
                     disk.close(disk.open(SUSPECT_NAME))
-            raise DamagedError(f"{error}; check the disk, then restart the node, which recovers "
-                               "the data from its log or from the other members") from error
+            self.failures.append((place, str(error)))
+            raise DamagedError(f"{error}; {RESTART_ADVICE}") from error
+
+    def held(self) -> list[Place]:
+        """Return all pages that are not freed yet."""
+        return [place for file in list(self._files.values()) for place in list(file.pages.values())]
+
+    def verify(self, places: Iterable[Place]) -> bool:
+        """Read these pages like `read_place`, unless they were freed. Returns whether all are
+        intact. Only the background may pass pages that are not pinned."""
+        is_intact = True
+        for place in places:
+            file = self._files.get(place.file)
+            try:
+                if file is not None and file.pages.get(place.offset) == place:
+                    self.read_place(place)
+            except DamagedError:
+                is_intact = False
+        return is_intact
+
+    def any_alive(self, places: Iterable[Place]) -> bool:
+        """Return False only if all of these pages are known to be dead."""
+        dead = {life[:2] for life in (*self._lives.ended.copy(), *self._pinned)}
+        return any(place[:2] not in dead for place in places)
+
+    def clear_suspicion(self) -> None:
+        """Let the next start skip reading all pages."""
+        if self._disk.exists(SUSPECT_NAME):
+            self._disk.remove(SUSPECT_NAME)
 
     def read_part(self, extent: Extent, start: int, size: int) -> bytes:
         """Return a part of a page, which the caller must verify; b"" after an error."""
@@ -224,6 +284,18 @@ class PageFiles:
         for extent in extents:
             number, offset, size, _ = extent.place
             self._disk.prefetch(self._files[number].handle, offset, size)
+
+    def usage(self) -> dict[int, Usage]:
+        """Return the sizes of each file, by its number."""
+        return {file.number: Usage(file.size, file.added - file.dead, file.dead)
+                for file in list(self._files.values())}
+
+    def retire(self, numbers: Collection[int]) -> None:
+        """Append no more pages to these files."""
+        def work() -> None:
+            if self._last is not None and self._last.number in numbers:
+                self._last = None
+        self.run(work)
 
     # --- snapshots
 
@@ -264,6 +336,11 @@ class PageFiles:
             else:
                 del self._pins[epoch]
 
+    def supersede(self, index: int) -> None:
+        """A snapshot has replaced one at the same index, so only its own pin is still needed."""
+        for epoch in [epoch for epoch, each in self._indexes.items() if each == index][:-1]:
+            self._indexes[epoch] = -1       # the next `release_except` releases it
+
     def _release(self, epoch: int) -> None:
         del self._pins[epoch]
         pinned, self._pinned = self._pinned, []
@@ -273,7 +350,9 @@ class PageFiles:
         """Free the pages that died and are not pinned. Returns whether there are files left."""
         ended = self._lives.ended
         lives = [ended.popleft() for _ in range(len(ended))]
-        self.live_bytes -= sum(life[2] for life in lives)
+        for life in lives:
+            self.live_bytes -= life[2]
+            self._files[life[0]].dead += life[2]
         self._free(lives)
         return bool(self._files)
 
@@ -285,7 +364,7 @@ class PageFiles:
             if any(first <= pin <= last and pins[pin] in (0, number) for pin in pins):
                 self._pinned.append(life)
                 continue
-            self._files[number].pages -= 1
+            del self._files[number].pages[offset]
             if not holes or holes[-1][::2] != [number, offset]:
                 holes.append([number, offset, offset])
             holes[-1][2] = end

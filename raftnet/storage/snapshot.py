@@ -20,14 +20,15 @@ is store.py's. Whoever builds something from `pieces` must not use it before the
 """
 
 import struct
-from bisect import bisect_right
-from collections.abc import Iterable, Iterator
+from bisect import bisect_left, bisect_right
+from collections.abc import Container, Iterable, Iterator
 from itertools import accumulate, groupby, takewhile
 from operator import attrgetter
 from typing import NamedTuple
 from zlib import crc32
 
-from raftnet.errors import CorruptFileError, DamagedError, DiskFullError, MalformedError
+from raftnet.errors import (CorruptFileError, DamagedError, DiskFullError, MalformedError,
+                            StorageError)
 from raftnet.raft.membership import Membership, decode_membership, encode_membership
 from raftnet.raft.types import SnapshotMeta
 from raftnet.storage import pagetable
@@ -332,11 +333,42 @@ class SnapshotFile:
                                         *BLOCK_HEAD.unpack(head))
         return Place(0, offset + len(head), len(piece) - 1, pagetable.without_last_zero(own))
 
-    def page_pieces(self) -> Iterator[bytes]:
-        """Yield the remaining pieces of the complete form, each verified. Raises DamagedError."""
-        for place, data in self._read_pages(self.pages, _COPY_ADVICE):
-            path = self._disk.path(page_prefix(self.name) + pagetable.file_name(place.file))
-            yield pagetable.verified(data, place, path) + _PAGE_END
+    def page_pieces(self, lost: Container[Place] = ()) -> Iterator[bytes]:
+        """Yield the remaining pieces of the complete form, each verified, and b"" for a page that
+        is `lost`. Raises DamagedError."""
+        for is_lost, run in groupby(self.pages, lost.__contains__):
+            if is_lost:
+                yield from (b"" for _ in run)
+                continue
+            for place, data in self._read_pages(list(run), _COPY_ADVICE):
+                yield pagetable.verified(data, place, self._page_path(place)) + _PAGE_END
+
+    def damaged_pages(self) -> dict[Place, str]:
+        """Read all pages, and return the error of each one that is damaged or missing. Raises
+        StorageError if a page file exists but cannot be opened."""
+        damaged = {}
+        for number, run in groupby(sorted(self.pages), attrgetter("file")):
+            try:
+                handle = pagetable.open_file(self._disk, number, page_prefix(self.name))
+            except DamagedError as error:
+                damaged |= dict.fromkeys(run, str(error))
+                continue
+            for place in run:
+                try:
+                    pagetable.verified(self._disk.read_at(handle, place.offset, place.size), place,
+                                       self._page_path(place))
+                except StorageError as error:
+                    damaged[place] = str(error)
+            self._disk.close(handle)
+        return damaged
+
+    def pages_from(self, offset: int, count: int) -> list[Place]:
+        """Return the pages that start within these bytes of the complete form."""
+        return self.pages[bisect_left(self._starts, offset):
+                          bisect_left(self._starts, offset + count)]
+
+    def _page_path(self, place: Place) -> str:
+        return self._disk.path(page_prefix(self.name) + pagetable.file_name(place.file))
 
     def _read_pages(self, places: list[Place], advice: str = "") -> Iterator[tuple[Place, bytes]]:
         for number, run in groupby(places, attrgetter("file")):

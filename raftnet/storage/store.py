@@ -63,6 +63,7 @@ class Store:
         identity = opened.identity
         self.cluster_id = identity.cluster_id if identity else None     # None: no history
         self.healing: Healing | None = opened.healing   # damaged files were set aside
+        self.damaged_pages = opened.damaged_pages       # found at the start, with their errors
         self._replayed: Replayed | None = opened.replayed
         # Held while the loop puts other files in the place of these: it does so to begin or to end
         # a history, when the disk's thread has no work. See filecheck.py.

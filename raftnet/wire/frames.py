@@ -56,6 +56,8 @@ class Kind(IntEnum):
     MEMORY_REPLY = 55
     STATISTICS = 56
     STATISTICS_REPLY = 57
+    BODIES = 58
+    BODIES_REPLY = 59
     PRE_VOTE = 64
     PRE_VOTE_REPLY = 65
     VOTE = 66

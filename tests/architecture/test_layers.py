@@ -48,12 +48,12 @@ _STORAGE = {"raftnet.storage"} | _CORE | _WIRE
 _SHARED = {f"raftnet.node.{name}" for name in (
     "logs.actionlog", "logs.terminal", "replicatedtime", "serving.costly", "serving.gateway",
     "snapshots.rebuild", "membership.bootstrap", "membership.joining", "membership.knownpeers",
-    "membership.phases", "ports")}
+    "membership.phases", "ports", "damage")}
 _BELOW_PARTS = {"raftnet.node.state"} | _SHARED | _MACHINE | _STORAGE
 # All of a node but replica.py, which holds the parts together: no part knows that.
 _NODE = ({f"raftnet.node.{name}" for name in (
     "state", "serving", "membership", "snapshots", "applier", "leadership", "messagecheck",
-    "auth", "capacity", "logs", "schedules")}
+    "auth", "capacity", "logs", "schedules", "repair")}
          | _SHARED | _MACHINE | _STORAGE)
 _INPUT = {"raftnet.input", "raftnet.wire.address"} | _GROUND
 _SECURITY = {"raftnet.security"} | _INPUT
@@ -98,6 +98,7 @@ FLOORS = {
                               "raftnet.node.snapshots"} | _BELOW_PARTS,
     "raftnet.node.schedules": {"raftnet.node.schedules", "raftnet.node.capacity",
                                "raftnet.input.timetable", "raftnet.input.ticktimes"} | _BELOW_PARTS,
+    "raftnet.node.repair": {"raftnet.node.repair", "raftnet.node.snapshots"} | _BELOW_PARTS,
     "raftnet.node.state": _SHARED | _MACHINE | _STORAGE,
     **{part: _MACHINE | _STORAGE for part in _SHARED},
     "raftnet.node.logs.actionlog": {"raftnet.node.logs.terminal"},

@@ -1,133 +1,270 @@
-"""Real nodes whose snapshot refers to a page file that is damaged or missing.
+"""Real nodes with a secret, whose snapshots refer to page files that are damaged or missing.
 
     python3 -m unittest tests.lasting.long_pagedamage
 """
 
+import contextlib
+import json
 import os
+import tempfile
+import threading
+import time
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from raftnet.client import Client, JobError
+from raftnet.client.admin import shards
+from raftnet.errors import RaftnetError
 from tests.lasting.pagednodes import (
     BATCH,
     LIMIT_S,
     PagedCase,
+    bodies,
     data_of,
     directory_of,
     flip,
+    refers_to,
     truncate,
+    wait_paged,
 )
-from tests.support.steadyleader import STEADY_LEADER
+from tests.support import forks
+from tests.support.secretfiles import secret_file
+from tests.support.timelimits import at_most
+from tests.upgrade import programs
+from tools.processes import check_digests, wait_until
+
+COUNT = 2 * BATCH
 
 
-class HealingCase(PagedCase):
-    def setUp(self):
-        self.start(self.new_cluster(3, "--keep-log", "4K", *STEADY_LEADER))
-        self.leader = self.cluster.leader(LIMIT_S)
-        self.follower = next(each for each in self.cluster.nodes if each is not self.leader)
-
-    def save(self, name, node):
-        """The other nodes compact their logs too, so they heal this one with their pages."""
-        place = super().save(name, node)
-        self.snapshot_others(node)
-        return place
-
-    def snapshot_others(self, node):
-        for other in self.cluster.nodes:
-            if other is not node:
-                self.client.snapshot(other.address)
-
-    def assert_heals(self, node, reason, first=0):
-        """The node was started again; the queue "jobs" has its bodies from number `first` on."""
-        self.wait_voter(node)
-        self.assertRegex(node.log_text(), rf"pages-1: {reason}[^\n]*\n.* renamed the damaged files")
-        self.assertIn("installed the leader's snapshot", node.log_text())
-        self.assertFalse(Path(directory_of(node), "pages-suspect").exists())
-        self.assert_holds(node, "jobs", first, 2 * BATCH)
-        self.assert_drains("jobs", first, 2 * BATCH)
-        self.assertEqual(len(self.cluster.wait_settled(LIMIT_S)), 3)
+def zero(path, offset):
+    with open(path, "r+b") as file:
+        file.seek(offset - offset % 4096)
+        file.write(bytes(4096))
 
 
-class TestFlippedBit(HealingCase):
-    def found_by_a_read(self, node):
-        path, offset = self.save("jobs", node)
-        flip(path, offset)
-        damaged = Path(path).read_bytes()
-        taken = self.stopped_by(node, lambda: self.client.queue("jobs").dequeue_many(10))
-        self.assert_bodies(data_of(taken), "jobs", 0, 10)
-        self.assert_heals(node, "damaged at byte", 10)
-        self.assertEqual(Path(directory_of(node), "damaged-1.pages-1").read_bytes(), damaged)
+def delete(path, _):
+    os.remove(path)
 
-    def found_in_the_background(self, node):
-        """Taking a snapshot reads no page, and verification begins with the first snapshot."""
-        place = self.page("jobs", node)
-        self.snapshot_others(node)
-        flip(*place)
-        self.stopped_by(node, lambda: self.client.snapshot(node.address))
-        self.assert_heals(node, "damaged at byte")
 
-    def test_a_read_on_the_leader(self):
-        self.found_by_a_read(self.leader)
+class DamageCase(PagedCase):
+    def begin(self, count=3):
+        """The logs are compacted, so only pages hold the queue "jobs". The leader is first."""
+        self.start(self.secured(count))
+        leader = self.cluster.leader(LIMIT_S)
+        self.nodes = sorted(self.cluster.nodes, key=lambda node: node is not leader)
+        self.ids = {node: node.wait_ready(LIMIT_S).node_id for node in self.nodes}
+        self.page("jobs", leader)
+        self.cluster.wait_settled(LIMIT_S)
+        for node in self.nodes:
+            wait_paged(node, *bodies("jobs", COUNT - 300, COUNT - 299))
+            self.client.snapshot(node.address)
+        return self.nodes
 
-    def test_a_read_on_a_follower(self):
-        self.found_by_a_read(self.follower)
+    def secured(self, count, *arguments):
+        return self.new_cluster(count, "--keep-log", "4K", *arguments, secret=secret_file())
 
-    def test_the_background_of_the_leader(self):
-        self.found_in_the_background(self.leader)
+    def damage(self, node, number, how=zero, name="jobs"):
+        place = wait_paged(node, *bodies(name, number, number + 1))
+        self.assertTrue(refers_to(node, *place))
+        how(*place)
 
-    def test_the_background_of_a_follower(self):
-        self.found_in_the_background(self.follower)
+    @contextlib.contextmanager
+    def supervised(self):
+        """Restart nodes that exit, and measure the block."""
+        def restart():
+            while not stop.wait(0.1):
+                for node in self.nodes:
+                    if not node.running:
+                        self.assertNotIn("Traceback", node.log_text())
+                        node.start()
+        stop, began = threading.Event(), time.monotonic()
+        with ThreadPoolExecutor(1) as pool:
+            restarting = pool.submit(restart)
+            try:
+                yield
+            finally:
+                stop.set()
+                restarting.result()
+            at_most(f"recovery in {self._testMethodName}", time.monotonic() - began, 30, "s")
+            self.cluster.kill()     # before the thread that started them ends
 
-    def test_while_the_node_is_stopped(self):
-        node = self.follower
-        place = self.save("jobs", node)
+    def assert_recovers(self):
+        """Consume in small steps, so that the nodes meet their damage at different entries."""
+        taken = [message for _ in range(COUNT // 500)
+                 for message in self.client.queue("jobs").dequeue_many(500)]
+        self.assert_bodies(data_of(taken), "jobs", 0, COUNT)
+        self.assert_drains("ballast", 0, COUNT)
+        wait_until(self.is_repaired, LIMIT_S, "all nodes are repaired")
+        check_digests(self.cluster.wait_settled(LIMIT_S).values())
+        self.assertEqual({node: node.wait_ready(LIMIT_S).node_id for node in self.ids}, self.ids)
+
+    def is_repaired(self):
+        with contextlib.suppress(RaftnetError):
+            statuses = [self.client.status(node.address) for node in self.nodes]
+            return len({status.applied_index for status in statuses}) == 1 and not any(
+                Path(directory_of(node), "pages-suspect").exists() for node in self.nodes)
+
+
+class TestCluster(DamageCase):
+    def check(self, *damages, is_stopped=False):
+        self.begin()
+        if is_stopped:
+            self.cluster.kill()
+        for node, number, how in zip(self.nodes, (4_500, 2_500, 500), damages, strict=False):
+            self.damage(node, number, how)
+        with self.supervised():
+            self.assert_recovers()
+
+    def test_one_node(self):
+        self.check(zero)
+
+    def test_two_nodes(self):
+        self.check(zero, flip)
+
+    def test_three_nodes(self):
+        self.check(zero, zero, zero)
+
+    def test_three_stopped_nodes(self):
+        self.check(zero, zero, zero, is_stopped=True)
+
+    def test_truncated_and_deleted_while_running(self):
+        self.check(truncate, delete, zero)
+
+    def test_truncated_and_deleted_while_stopped(self):
+        self.check(truncate, delete, zero, is_stopped=True)
+
+    def test_the_background_needs_no_restart(self):
+        node = self.begin()[1]
         node.kill()
-        flip(*place)
-        self.assertIn("the page's checksum does not match", self.last_words(node.start()))
-        self.assert_heals(node.start(), "damaged at byte")
+        self.damage(node, 500)
+        node.start()
+        wait_until(lambda: "repaired 1 damaged page" in node.log_text(), LIMIT_S, "it is repaired")
+        self.assert_holds(node, "jobs", 0, COUNT)
+        self.assert_recovers()
+
+    def test_the_leader_during_a_refill(self):
+        leader, emptied, _ = self.begin()
+        emptied.kill()
+        os.rename(directory_of(emptied), directory_of(emptied) + "-old")
+        del self.ids[emptied]
+        self.damage(leader, 5_500)
+        emptied.start()
+        with self.supervised():
+            self.wait_voter(emptied)
+            self.assert_recovers()
+
+    def test_the_leader_during_a_move(self):
+        target = self.secured(1).start(LIMIT_S)
+        leader = self.begin()[0]
+        shards.add(self.client, target.addresses)
+        self.damage(leader, 5_500)
+        with self.supervised():
+            self.assertEqual(shards.move(self.client, [b"jobs"], 2), [])
+            self.assert_recovers()
+
+    def test_a_backup_succeeds_at_once(self):
+        leader, follower, _ = self.begin()
+        for node, local in ((leader, None), (follower, follower.address)):
+            self.damage(node, 5_500)
+            self.client.backup(path := directory_of(node) + ".backup", local)
+        restored = self.secured(1, "--restore", path).start(LIMIT_S)
+        self.client = self.enterContext(Client(restored.endpoint, LIMIT_S))
+        self.assert_drains("jobs", 0, COUNT)
 
 
-class TestLostFile(HealingCase):
-    def test_deleted_while_running(self):
-        path, _ = self.save("jobs", self.leader)
-        os.remove(path)
-        self.assertIn(f"{path}: deleted while this node was running", self.last_words(self.leader))
-        self.assert_heals(self.leader.start(), "the file is missing")
-
-    def test_truncated_while_running(self):
-        truncate(*self.save("jobs", self.leader))
-        taken = self.stopped_by(self.leader, lambda: self.client.queue("jobs").dequeue_many(10))
-        self.assert_bodies(data_of(taken), "jobs", 0, 10)
-        self.assert_heals(self.leader, r"damaged at byte \d+: the file was truncated", 10)
-
-    def test_deleted_while_stopped(self):
-        path, _ = self.save("jobs", self.follower)
-        self.follower.kill()
-        os.remove(path)
-        self.assert_heals(self.follower.start(), "the file is missing")
-
-    def test_truncated_while_stopped(self):
-        place = self.save("jobs", self.follower)
-        self.follower.kill()
-        truncate(*place)
-        self.assert_heals(self.follower.start(), r"damaged at byte \d+: the file was truncated")
+class TestUpgrade(DamageCase):
+    def test_a_new_and_then_an_old_node(self):
+        release = self.enterContext(tempfile.TemporaryDirectory(prefix="raftnet-"))
+        programs.unpack(programs.VERSION_5, release)
+        self.enterContext(forks.none())
+        with programs.nodes_of(release):
+            _, new, old = self.begin()
+        new.kill()
+        self.damage(new, 500, delete)
+        new.start()
+        wait_until(lambda: "nothing was lost" in new.log_text(), LIMIT_S, "it is repaired")
+        self.assertIn("installed a member's snapshot", new.log_text())
+        self.client.transfer(new.address)
+        old.kill()
+        self.damage(old, 500, delete)
+        del self.ids[old]
+        with programs.nodes_of(release):
+            self.wait_voter(old.start())
+        self.assert_recovers()
 
 
-class TestSingleNode(PagedCase):
-    def test_it_says_what_to_do_and_runs_again_after_a_repair(self):
-        node = self.start(self.new_cluster(1))
-        path, offset = self.save("jobs", node)
-        whole = Path(path).read_bytes()
+class TestSingleNode(DamageCase):
+    def accept_loss(self, node):
+        """Follow the node's advice, and return the lost messages."""
+        self.assertIn(f"--restore {directory_of(node)} --accept-loss",
+                      self.last_words(node.start()))
+        restored = self.secured(1, "--restore", directory_of(node), "--accept-loss").start(LIMIT_S)
+        self.client = self.enterContext(Client(restored.endpoint, LIMIT_S))
+        lines = Path(directory_of(restored.nodes[0]), "lost-messages.jsonl").read_text()
+        return [(each["queue"], each["id"]) for each in map(json.loads, lines.splitlines())]
+
+    def stop_damaged(self, node, number, name="jobs"):
         node.kill()
-        flip(path, offset)
+        self.damage(node, number, flip, name)
+        Path(directory_of(node), "pages-suspect").touch()
+
+    def test_it_runs_again_with_a_good_copy_of_the_file(self):
+        node, = self.begin(1)
+        node.kill()
+        whole = (path := Path(directory_of(node), "pages-1")).read_bytes()
+        self.damage(node, 0)
         self.assertIn("check the disk, then restart the node", self.last_words(node.start()))
         names = sorted(os.listdir(directory_of(node)))
         self.assertRegex(self.last_words(node.start()),
-                         rf"{path}: damaged at byte \d+: .*; no other node has this data: restore "
-                         "a backup into a new data directory with --restore, or repair the file")
+                         rf"{path}: damaged at byte \d+: .*; no other node has this data")
         self.assertEqual(sorted(os.listdir(directory_of(node))), names)
-        Path(path).write_bytes(whole)
+        path.write_bytes(whole)
         node.start()
-        self.assert_drains("jobs", 0, 2 * BATCH)
+        self.assert_drains("jobs", 0, COUNT)
+
+    def test_lost_jobs_fail_in_every_state_and_their_group_continues(self):
+        node, = self.begin(1)
+        queue = self.client.queue("work")
+        ids = [queue.submit(body, group=f"g{min(number, 3)}", delay_s=3600 * (number == 2)).id
+               for number, body in enumerate(bodies("work", 0, 70))]
+        wait_paged(node, *bodies("work", 40, 41))
+        self.client.snapshot()
+        queue.lease("1h", 2)[0].reject("bad")
+        self.stop_damaged(node, 1, "work")
+        lost = self.accept_loss(node)
+        self.assertEqual(lost, [*[("work", each) for each in ids[1:len(lost)]],
+                                ("work.dead", ids[0])])
+        queue = self.client.queue("work")
+        for _, each in lost[:-1]:
+            self.assertRaisesRegex(JobError, "lost to disk damage", queue.job(each).result, 1)
+        self.assert_bodies([queue.dequeue().data for _ in ids[len(lost):]], "work", len(lost), 70)
+        self.assert_drains("jobs", 0, COUNT)
+
+    def test_messages_that_moved_to_another_shard_are_no_loss(self):
+        target = self.secured(1).start(LIMIT_S)
+        node, = self.begin(1)
+        shards.add(self.client, target.addresses)
+        for name in (b"jobs", b"other"):
+            self.assertEqual(shards.move(self.client, [name], 2), [])
+        self.stop_damaged(node, 500)
+        node.start().wait_ready(LIMIT_S)
+        self.assertIn("nothing was lost", node.log_text())
+        self.assert_recovers()
+
+    def test_a_move_that_meets_the_damage_delivers_the_rest(self):
+        target = self.secured(1).start(LIMIT_S)
+        node, = self.begin(1)
+        shards.add(self.client, target.addresses)
+        self.damage(node, 5_500, flip)
+        with Client(self.cluster.endpoint, 2) as hasty:
+            self.assertRaises(RaftnetError, shards.move, hasty, [b"jobs"], 2)
+        self.last_words(node)
+        lost = {number - COUNT - 1 for _, number in self.accept_loss(node)}
+        self.assertIn(5_500, lost)
+        shards.sync(self.client, [], False)
+        self.assertEqual(data_of(self.client.queue("jobs").dequeue_many(COUNT)),
+                         [body for n, body in enumerate(bodies("jobs", 0, COUNT)) if n not in lost])
 
 
 if __name__ == "__main__":

@@ -172,11 +172,11 @@ class TestForks(PagedCase):
             yield fork
         taken.result()
 
-    def test_a_killed_fork_is_replaced_by_a_replay(self):
+    def test_a_killed_fork_is_tried_again(self):
         with self.held_fork() as fork:
             os.kill(fork, signal.SIGKILL)
-        self.assertIn("exited with status -9; making the snapshot from the files instead",
-                      self.node.log_text())
+        self.assertIn("exited with status -9; trying again", self.node.log_text())
+        self.assertTrue(page_table(self.node))
         self.node.kill()
         self.node.start()
         self.assert_drains("jobs", 0, 2 * BATCH)

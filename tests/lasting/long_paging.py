@@ -16,7 +16,7 @@ import time
 import unittest
 
 from raftnet.client import Client
-from raftnet.errors import NoAnswerError, RefusedError
+from raftnet.errors import RefusedError
 from raftnet.wire.address import parse_address
 from tests.lasting import smalldisk
 from tests.lasting.fullmemory import Limited
@@ -55,7 +55,8 @@ class TestDamagedPages(PagedCase):
         node = next(each for each in self.cluster.nodes if (each is leader) == is_leader)
         damage(*self.page(name, node))
         queue = self.client.queue(name)
-        taken = self.stopped_by(node, lambda: read(queue, node))
+        taken = (read(queue, node) if read == self.peek_locally
+                 else self.stopped_by(node, lambda: read(queue, node)))
         self.assert_bodies(data_of(taken), name, 0, len(taken))
         self.cluster.wait_settled(LIMIT_S)
         self.assert_bodies(data_of(queue.peek(2 * BATCH, local=node.address)), name, len(taken),
@@ -75,7 +76,9 @@ class TestDamagedPages(PagedCase):
         return self.lease(queue, node, IN_BACKGROUND)
 
     def peek_locally(self, queue, node):
-        self.assertRaises(NoAnswerError, queue.peek, 10, local=node.address)
+        """A read changes nothing, so the node repairs the page without a restart."""
+        self.assertRaisesRegex(RefusedError, "is repairing", queue.peek, 10, local=node.address)
+        wait_until(lambda: "nothing was lost" in node.log_text(), LIMIT_S, "it is repaired")
         return []
 
 

@@ -72,13 +72,14 @@ def truncate(path, offset):
 class PagedCase(unittest.TestCase):
     """After `start`, the queue "ballast" has used up the memory budget, so new bodies are paged."""
 
-    def new_cluster(self, count, *arguments, memory="80M"):
+    def new_cluster(self, count, *arguments, memory="80M", **options):
         """Return a cluster that pages above 1/32 of `memory`."""
-        return self.enterContext(LocalCluster(count, arguments=["--memory", memory, *arguments]))
+        return self.enterContext(LocalCluster(count, arguments=["--memory", memory, *arguments],
+                                              **options))
 
     def start(self, cluster, ballast=2 * BATCH):
         self.cluster = cluster.start(LIMIT_S)
-        self.client = self.enterContext(Client(cluster.addresses, LIMIT_S))
+        self.client = self.enterContext(Client(cluster.endpoint, LIMIT_S))
         self.enqueue("ballast", 0, ballast)
         return cluster.nodes[0]
 

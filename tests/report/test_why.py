@@ -434,6 +434,13 @@ class WhyTest(unittest.TestCase):
                           "Start at least 1 of", AS_BEFORE)
         self.assertNotIn("h:3 (", self.findings[0].line)
 
+    def test_an_emptied_node_cannot_simply_be_started(self):
+        play = Play()
+        self.heal(play, 3)
+        self.answer(play, 2, node_id=92, role="joining", cluster_id=NONE, members=[])
+        self.depose(play)
+        self.assert_first(self.find(play), "no_quorum", "Stop the node at h:2", "--restore")
+
     def test_a_quorum_that_is_lost(self):
         play = Play()
         self.heal(play, 2, 3)
@@ -456,7 +463,8 @@ class WhyTest(unittest.TestCase):
         self.heal(play, 1, 2, 3)
         self.assert_found(self.find(play), "quorum_lost")
         self.assert_first(self.findings, "quorum_lost", "h:1, h:2, h:3 moved damaged files aside",
-                          "from a backup. See", "(--restore) in raftnet/docs/operations.md")
+                          "from a backup, or from a stopped node",
+                          "(--restore) in raftnet/docs/operations.md")
         play.kill(2)
         self.assert_found(self.find(play), "quorum_lost")
         self.assert_first(self.findings, "quorum_lost", "no response from h:2 (connection refused)",

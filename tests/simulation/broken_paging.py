@@ -5,8 +5,10 @@ As in broken_raft.py, each function turns the real code into the broken one.
 
 from unittest.mock import patch
 
-from raftnet.errors import StorageError
+from raftnet.errors import DamagedError, StorageError
 from raftnet.machine.paging.pagestore import PageStore
+from raftnet.node.repair import donor
+from raftnet.node.repair.fetcher import Fetcher
 from raftnet.node.snapshots import capture
 from raftnet.storage import currentfiles, opening, pagefiles
 from raftnet.storage.pagefiles import PageFiles
@@ -18,6 +20,7 @@ _QUICK = {"delay_ms": 5, "jitter_ms": 5}
 _POWER = (_QUICK, 800, ("power loss",))
 _FAILING = (_QUICK, 1_000, ("failing disk", "backup", "backup"))
 _DAMAGE = (_QUICK, 1_000, ("page damage",))
+_BACKLOG_DAMAGE = (_QUICK, 600, ("page damage", "backlog"))
 _BEHIND = (_QUICK, 800, ("left behind",))
 _SMALL = {"log_bytes_min": 4_000, "log_per_snapshot": 0, "retry_ms": 500}
 
@@ -76,11 +79,23 @@ def _unsynced(real):
     return write_referring
 
 
-def _unread(real):
+def _gives_up(real):
     def _check_pages(disk, snapshot):
-        with patch.object(snapshot, "page_pieces", tuple):
-            real(disk, snapshot)
+        if damaged := real(disk, snapshot):
+            raise DamagedError(next(iter(damaged.values())))
+        return damaged
     return _check_pages
+
+
+def _unverified(real):
+    def read_intact(bodies, _):
+        with patch.object(pagefiles, "verified", lambda data, *_: data):
+            return real(bodies, ())
+    return read_intact
+
+
+def _silent_while_stalled(real):
+    return lambda self, *frame: None if self._state.is_stalled else real(self, *frame)
 
 
 def _durable(name: str, broken: str, profile: tuple, make_patch, run_ms: int = RUN_MS) -> Variant:
@@ -116,4 +131,12 @@ VARIANTS = [
     _durable("pinned pages never freed", "the pages of old snapshots fill the disk", CALM,
              lambda: patch.object(PageFiles, "release_except", lambda *_: None), 4_000),
     _durable("suspect pages not verified", "a node with a damaged page stops again and again",
-             _DAMAGE, lambda: wrapped(opening, "_check_pages", _unread))]
+             _DAMAGE, lambda: patch.object(SnapshotFile, "damaged_pages", lambda _: {})),
+    _durable("identity given up for a page", "a node with a damaged page sets all its files aside",
+             _DAMAGE, lambda: wrapped(opening, "_check_pages", _gives_up)),
+    _durable("unverified body supplied", "a repair copies the damage of another node",
+             _BACKLOG_DAMAGE, lambda: wrapped(donor, "read_intact", _unverified)),
+    _durable("stalled node supplies nothing", "damaged nodes wait for each other", _BACKLOG_DAMAGE,
+             lambda: wrapped(donor.Donor, "asked", _silent_while_stalled)),
+    _durable("no snapshot fetched", "a node waits for bodies that the others have consumed",
+             _DAMAGE, lambda: patch.object(Fetcher, "snapshot", lambda *_: ()))]

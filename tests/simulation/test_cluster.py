@@ -20,7 +20,7 @@ from tools.simulation.faults import KINDS, PAGE_KINDS
 from tools.simulation.jobinvariants import FEATURES
 from tools.simulation.messageinvariants import CANCELLED, PROMOTED
 from tools.simulation.network import NetworkProfile
-from tools.simulation.pagefiles import FOUND_DAMAGE, READ, TAKEN_OVER
+from tools.simulation.pagefiles import FOUND_DAMAGE, READ, REPAIRS, TAKEN_OVER
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 _SEEDS_MAX = 40
@@ -79,7 +79,7 @@ class ClusterTest(unittest.TestCase):
 
     def test_snapshots_with_pages_are_loaded_installed_checked_and_healed(self):
         profile = Profile(NetworkProfile(1, 1), 700, ("page damage", "left behind", *PAGE_KINDS))
-        missing = {pagerules.STARTS, pagerules.INSTALLS, pagerules.HEALED, FOUND_DAMAGE, CHECKS,
+        missing = {pagerules.STARTS, pagerules.INSTALLS, REPAIRS, FOUND_DAMAGE, CHECKS,
                    REPLAYS, TAKEN_OVER}
         for seed in range(6, _SEEDS_MAX):
             cluster = SimulatedCluster(seed, clients=2, profile=profile, workers=0, tiny_pages=True)

@@ -17,6 +17,7 @@ from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.wire import (auth, commands, joining, kvcommands, listings, pages, queuecommands,
                           queueresults, requests, schedules, snapshots, statistics, tokens,
                           transactions, watches)
+from raftnet.wire.bodies import Bodies, Wanted, encode_bodies, encode_bodies_reply
 from raftnet.wire.frames import Kind, encode_frame
 from raftnet.wire.memory import MemoryUse, encode_memory_reply
 from raftnet.wire.raftmessages import encode_message
@@ -327,6 +328,9 @@ class Kinds(unittest.TestCase):
             Kind.INVITE_REPLY: (joining.encode_invite_reply(77), "node 000000000000004d"),
             Kind.CHANGE: (joining.encode_change(3, ["h:1", "h:2"]), "set members to h:1 h:2"),
             Kind.CHANGE_REPLY: (joining.encode_change_reply(7, "done so"), 'at 7 "done so"'),
+            Kind.BODIES: (encode_bodies(7, bytes(16), [Wanted(b"q", 5, 0, 2)]), "tag 7, q 5"),
+            Kind.BODIES_REPLY: (encode_bodies_reply(Bodies(7, 9, True, [b"hi", b""])),
+                                "applied 9, stalled, 1 of 2 bodies"),
             Kind.MEMORY: (b"", "MEMORY id 4"),
             Kind.MEMORY_REPLY: (encode_memory_reply(MemoryUse(5, 6, True)), "5 of 6 bytes, full"),
             Kind.STATISTICS: (statistics.encode_statistics(statistics.Page(

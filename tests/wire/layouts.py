@@ -13,8 +13,8 @@ from raftnet.raft import membership as memberships
 from raftnet.raft.entry import EntryKind
 from raftnet.raft.types import Snapshot
 from raftnet.storage import damage, metafile, pagetable, records, snapshot
-from raftnet.wire import (commands, frames, joining, memory, requests, snapshots, statistics,
-                          watches)
+from raftnet.wire import (bodies, commands, frames, joining, memory, requests, snapshots,
+                          statistics, watches)
 from raftnet.wire.frames import FrameReader, Kind
 from raftnet.wire.operations import Operation
 from raftnet.wire.raftmessages import decode_message, encode_message
@@ -337,6 +337,13 @@ LAYOUTS = {
     ("MEMORY_REPLY",): of_tuple(
         memory.decode_memory_reply,
         lambda *values: memory.encode_memory_reply(memory.MemoryUse(*values)), "used limit full"),
+    ("BODIES",): of_tuple(
+        bodies.decode_bodies, bodies.encode_bodies, "tag cluster_id wanted",
+        wanted=(b"\1q" + (5).to_bytes(8) + (6).to_bytes(8) + (7).to_bytes(4), [(b"q", 5, 6, 7)])),
+    ("BODIES_REPLY",): of_tuple(
+        bodies.decode_bodies_reply,
+        lambda *values: bodies.encode_bodies_reply(bodies.Bodies(*values)),
+        "tag applied_index is_stalled bodies", bodies=(b"\0\0\0\2hi\0\0\0\0", [b"hi", b""])),
     ("PRE_VOTE",): of_message(Kind.PRE_VOTE),
     ("PRE_VOTE_REPLY",): of_message(Kind.PRE_VOTE_REPLY),
     ("VOTE",): of_message(Kind.VOTE),

@@ -15,6 +15,7 @@ from raftnet.security.credentials import read_token
 from raftnet.wire import (auth, commands, joining, kvcommands, listings, memory, messagecommands,
                           queuecommands, queueresults, requests, schedules, shards, snapshots,
                           statistics, tokens, topics, watches)
+from raftnet.wire.bodies import decode_bodies, decode_bodies_reply
 from raftnet.wire.commands import Status
 from raftnet.wire.frames import HEADER_BYTES, PEER_KINDS_FROM, FrameReader, Kind
 from raftnet.wire.operations import Operation
@@ -403,6 +404,17 @@ def _memory_reply(body: bytes) -> str:
     return text
 
 
+def _bodies(body: bytes) -> str:
+    tag, _, wanted = decode_bodies(body)
+    return f"tag {tag:x}" + "".join(f", {describe_name(each.queue)} {each.id}" for each in wanted)
+
+
+def _bodies_reply(body: bytes) -> str:
+    tag, applied_index, is_stalled, bodies = decode_bodies_reply(body)
+    return (f"tag {tag:x}, applied {applied_index}{', stalled' * is_stalled}, "
+            f"{sum(map(bool, bodies))} of {len(bodies)} bodies")
+
+
 def _statistics(body: bytes) -> str:
     page = statistics.decode_statistics(body)
     if not page.limit:
@@ -456,6 +468,8 @@ _BODIES = {
     Kind.INVITE_REPLY: lambda body: f"node {joining.decode_invite_reply(body):016x}",
     Kind.CHANGE: _change,
     Kind.CHANGE_REPLY: _change_reply,
+    Kind.BODIES: _bodies,
+    Kind.BODIES_REPLY: _bodies_reply,
     Kind.MEMORY: _status,
     Kind.MEMORY_REPLY: _memory_reply,
     Kind.STATISTICS: _statistics,

@@ -23,6 +23,7 @@ from raftnet.wire.frames import Kind
 from tools.simulation import faults
 from tools.simulation.caller import Caller
 from tools.simulation.client import QUEUES, SimulatedClient
+from tools.simulation.collector import collector_off
 from tools.simulation.disk import SimulatedDisk
 from tools.simulation.events import Scheduler
 from tools.simulation.faults import Faults
@@ -258,7 +259,7 @@ class SimulatedCluster:
         if not node.old_copy:
             healing = store.healing
             if healing is not None and healing.number != node.times_healed:
-                self.found_damage(node, "it set its files aside")
+                self._gave_up(node, "it set its files aside")
                 node.times_healed = healing.number
                 self.lose(node.node_id, _SET_ASIDE)
                 if store.node_id == node.node_id:
@@ -279,9 +280,14 @@ class SimulatedCluster:
                                  f"damage, but no damage was injected: {what}; "
                                  f"{self.trace.last(2)}")
 
+    def _gave_up(self, node: SimulatedNode, what: str) -> None:
+        self.found_damage(node, what)
+        if not (node.damaged or node.old_copy):
+            raise InvariantError(f"damaged pages cost no identity: {node.address}: {what}")
+
     def refused_to_start(self, node: SimulatedNode) -> None:
         """A damaged directory was noticed, and nobody is known who could heal it. It is emptied."""
-        self.found_damage(node, "it refused to start")
+        self._gave_up(node, "it refused to start")
         self.empty(node)
 
     def stopped_itself(self, node: SimulatedNode) -> None:
@@ -365,11 +371,11 @@ class SimulatedCluster:
         return None
 
     def is_whole(self, node_id: int) -> bool:
-        """Whether that identity's data is all there. Damage counts before the node finds it."""
+        """Whether that identity has its vote and log. Damage counts before the node finds it."""
         if node_id in self.lost:
             return False
         holder = self.holder(node_id)
-        return holder is not None and not (holder.damaged or holder.damaged_pages)
+        return holder is not None and not holder.damaged
 
     def belongs(self, address: str) -> bool:
         """Whether a member is at that address, by its identity."""
@@ -435,6 +441,7 @@ class SimulatedCluster:
         if steps is None:
             scheduler.now_ms = max(scheduler.now_ms, end_ms)
 
+    @collector_off()
     def run(self, faults_ms: int = DURATION_MS, steps: int | None = None) -> None:
         """Both phases. Raises InvariantError."""
         self.scheduler.after(self.scheduler.randint(200, 3_000), self.faults.begin)

@@ -5,8 +5,8 @@ file at a time, and only such as the program promises to notice (files.md, Torn 
 Not noticed can be: what happens to the records of the log's very last batch, and a log that is cut
 behind the entry that `meta` names as durable; files of a directory without identity, which has no
 history yet. Any other is named and healed, or costs nothing: which of the two is the invariants'
-to judge (promises.py). Damage in a page is noticed only when the page is read, so its node counts
-as damaged until a start has replaced the page (pagerules.py).
+to judge (promises.py). Pages are damaged on any number of nodes, because that costs no vote
+(pagerules.py).
 """
 
 from raftnet.storage.damage import HEALING_NAME
@@ -82,20 +82,30 @@ class DiskFaults:
         self._damage(node, self._chosen.choice([n for n in _NAMES if n in files]), how)
 
     def page_damage(self, node: SimulatedNode) -> None:
+        """Page files are damaged on this node, and often on others in the same moment."""
+        chance = self._chosen.choice((0, 0.5, 1))
+        for each in list(self._cluster.nodes.values()):
+            if each.running and (each is node or self._chosen.random() < chance):
+                self._damage_pages(each)
+
+    def _damage_pages(self, node: SimulatedNode) -> None:
         """A page file is damaged, either under the running node or while the node is down."""
         chosen, disk, snapshot = self._chosen, node.disk, node.state.store.snapshot
         intact = set(node.pages.places) - unreadable(disk, node.pages.places)
-        if not intact or node.old_copy or not self._cluster.may_lose(node):
+        if not intact or node.old_copy:
             return
         saved = intact.intersection(snapshot.pages if snapshot is not None else ())
         place = chosen.choice(sorted(saved if saved and chosen.random() < 0.7 else intact))
         name = page_file_names(disk)[place.file]
-        if chosen.random() < 0.4:
-            self._damage(node, name, chosen.choice((
-                self._flip, self._overwrite, self._zero, self._cut, self._lose, self._exchange)))
-            return
         how, position = chosen.random(), place.offset + chosen.randrange(place.size)
-        if how < 0.6:
+        if chosen.random() < 0.3:
+            node.crash(power_loss=True)
+            disk = node.disk
+            if not (disk.exists(name) and disk.get(name)):
+                return
+            what = chosen.choice((self._flip, self._overwrite, self._zero, self._cut, self._lose,
+                                  self._exchange))(node, name, bytearray(disk.get(name)))
+        elif how < 0.6:
             disk.spoil(name, position)
             what = f"one bit of byte {position} flipped"
         elif how < 0.8:

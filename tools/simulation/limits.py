@@ -65,7 +65,8 @@ def draw_upkeep(config: SnapshotConfig, seed: str) -> SnapshotConfig:
         config, commands_max=chosen.choice((0, 100, 500_000, 500_000)),
         check_ms=chosen.choice((5_000, 30_000, 3_600_000)), absent_ms=chosen.randint(0, 10_000),
         kept_ms=min(config.kept_ms, 10_000), verify_step_bytes=chosen.choice((2 * KIB, MIB)),
-        verify_step_ms=chosen.randint(0, 1_000), verify_pause_ms=chosen.randint(2_000, 12_000))
+        verify_step_ms=chosen.randint(0, 1_000), verify_pause_ms=chosen.randint(2_000, 12_000),
+        page_slack_bytes=chosen.choice((KIB, MIB)))
 
 
 def draw_slices(config: Config, seed: int) -> None:

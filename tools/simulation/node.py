@@ -25,7 +25,7 @@ from tools.simulation.connections import Connections, Link
 from tools.simulation.disk import SimulatedDisk
 from tools.simulation.diskwork import DiskProfile, DiskWork
 from tools.simulation.limits import draw_paging, draw_upkeep
-from tools.simulation.pagefiles import SimulatedPageFiles
+from tools.simulation.pagefiles import FETCHED, REPAIRS, SimulatedPageFiles
 
 _OPENING_FAILS_PERCENT = 4      # of the starts: the disk fails, or the power, in the midst of it
 _OPENING_OPERATIONS_MAX = 40
@@ -40,6 +40,16 @@ class SilentActions:
 
     def say(self, kind: str, text: str, *values, level: int = 0) -> None:
         """Nothing is kept: the trace of a simulation is its events."""
+
+
+class _CountedRepairs(SilentActions):
+    def __init__(self, counts: dict[str, int]):
+        self._counts = counts
+
+    def say(self, kind: str, text: str, *values, level: int = 0) -> None:
+        """Count the log lines of repairs."""
+        if kind in ("repaired", "fetch"):
+            self._counts[REPAIRS if kind == "repaired" else FETCHED] += 1
 
 
 class SimulatedNode:
@@ -155,8 +165,8 @@ class SimulatedNode:
         background = SimulatedBackground(f"{self.address} {self.life}", self.scheduler, self.later,
                                          self.turn_soon)
         self.replica = Replica(self.config, store, self.start, self.scheduler.randint,
-                               SilentActions(), self.connections, self._work,
-                               lambda: next(applied) / 1000, self._used_bytes,
+                               _CountedRepairs(self.cluster.paging_counts), self.connections,
+                               self._work, lambda: next(applied) / 1000, self._used_bytes,
                                background if self.cluster.memory else None,
                                calendar=self.calendar, pages=self.pages)
         self.connections.dial_all()

@@ -22,6 +22,7 @@ from tools.simulation.promises import InvariantError
 WRITTEN, READ, PREFETCHED = "pages written", "pages read", "pages prefetched"
 FAILED_WRITES, FAILED_READS, DAMAGED_READS = "failed writes", "failed reads", "damaged reads"
 FOUND_DAMAGE, TAKEN_OVER = "reads of damaged pages", "received page files"
+REPAIRS, FETCHED = "repairs of damaged pages", "snapshots fetched for a repair"
 
 _FILE_BYTES = (1, 100, 1_000, 1 << 20)
 _WORK_CHANCES = (1.0, 0.5, 0.1)             # that waiting work is done at an opportunity

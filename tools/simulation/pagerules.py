@@ -3,6 +3,8 @@
 Every page that a snapshot refers to reads back, after any crash and for as long as the snapshot is
 open. The only exception is a page in `node.damaged_pages`, which a fault has damaged and the node
 has not replaced yet. In the end, no other page takes any space.
+
+A cluster must recover from damaged pages, unless `what_is_lost` finds a body without a good copy.
 """
 
 from collections.abc import Iterable
@@ -10,6 +12,8 @@ from typing import TYPE_CHECKING, Any
 from zlib import crc32
 
 from raftnet.errors import StorageError
+from raftnet.machine.contents.walk import walk
+from raftnet.machine.paging.page import PagedBody
 from raftnet.machine.snapshot.state import PAGES_SINCE, encode_state
 from raftnet.raft.types import SnapshotId, SnapshotMeta
 from raftnet.storage.pagetable import Place, file_name, file_number
@@ -28,7 +32,7 @@ if TYPE_CHECKING:
     from tools.simulation.node import SimulatedNode
 
 SNAPSHOTS, STARTS, INSTALLS = "snapshots with pages", "starts with pages", "installs with pages"
-HEALED = "nodes healed of damaged pages"
+LOST = "runs that lost every copy of a message"
 _BLOCK_OVERHEAD = BLOCK_HEAD.size + 1       # between two pages of a received file
 
 
@@ -69,7 +73,6 @@ class PageRules:
         """Find out which damage remains after a start, which frees all pages but the snapshot's."""
         places = [] if store.snapshot is None else store.snapshot.pages
         self._counts[STARTS] += bool(places)
-        self._counts[HEALED] += bool(node.damaged_pages) and store.healing is not None
         if node.damaged or node.damaged_pages or node.old_copy:
             node.damaged_pages = unreadable(node.disk, places)
 
@@ -90,6 +93,36 @@ def unreadable(disk: SimulatedDisk, places: Iterable[Place]) -> set[Place]:
     files = {number: disk.get(name) for number, name in page_file_names(disk).items()}
     return {place for place in places if place.checksum != crc32(
         files.get(place.file, b"")[place.offset:place.offset + place.size])}
+
+
+def what_is_lost(members: list["SimulatedNode"]) -> str:
+    """Name a message that the most advanced member holds, and of which no member has a good copy in
+    its queues or its log. Returns "" if there is none."""
+    if len(members) == 1 and members[0].damaged_pages:
+        return f"the pages of the only member, {members[0].address}"
+    running = [node for node in members if node.running and node.state.raft is not None]
+    if not running or len(running) < len(members):
+        return ""
+    first = max(running, key=lambda node: node.state.machine.applied_index)
+    needed = {key for key, is_intact in _copies(first).items() if not is_intact}
+    for node in running:
+        machine, copies = node.state.machine, _copies(node)
+        needed = {key for key in needed if not copies.get(key)}
+        if node.state.store.last_index >= first.state.machine.applied_index:
+            # Its log has the newer messages, and shows where the older ones have moved.
+            ids = {message_id for (_, message_id), is_intact in copies.items() if is_intact}
+            needed = {key for key in needed
+                      if key[1] < machine.executor.next_message_id and key[1] not in ids}
+    return f"message {min(needed)}" if needed else ""
+
+
+def _copies(node: "SimulatedNode") -> dict[tuple[bytes, int], bool]:
+    """Return whether each message of the node is intact, by its queue and id."""
+    damaged = unreadable(node.disk, node.damaged_pages)
+    return {(name, message_id): not (isinstance(body, PagedBody) and body.page.extent is not None
+                                     and body.page.extent.place in damaged)
+            for name, ids, bodies in walk(node.state.machine.executor.queues.by_name)
+            for message_id, body in zip(ids, bodies, strict=True)}
 
 
 def what_leaks(node: "SimulatedNode") -> str:

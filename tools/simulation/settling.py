@@ -7,7 +7,7 @@ stay learners, a target that can be reached is reached, and whoever was removed 
 find the damaged pages of their snapshots by themselves, and free the pages that are dead. Finally,
 neither a follower that was cut off for a while nor a removed node that starts again may depose the
 leader. None of this is required if no quorum of undamaged nodes is left;
-SimulatedCluster.can_decide says when that happens.
+SimulatedCluster.can_decide says when that happens. Nor is it if a message has no good copy left.
 
 What only a person can do is done here too: a node that asks somebody who belongs no more, or that
 founded a cluster of itself where no member was, is emptied and told whom to ask.
@@ -26,7 +26,7 @@ from tools.simulation.diskwork import DiskProfile
 from tools.simulation.network import NetworkProfile
 from tools.simulation.node import SimulatedNode
 from tools.simulation.operators import SimulatedOperator
-from tools.simulation.pagerules import unreadable, what_leaks
+from tools.simulation.pagerules import LOST, unreadable, what_is_lost, what_leaks
 from tools.simulation.promises import InvariantError
 from tools.simulation.snapshotrules import why_too_long
 
@@ -164,6 +164,11 @@ class Settling:
             if not cluster.can_decide():
                 raise _Stuck
             if scheduler.now_ms >= end:
+                members = [cluster.holder(m.node_id) for m in cluster.invariants.membership.members]
+                if lost := what_is_lost([node for node in members if node is not None]):
+                    cluster.note("", f"no good copy is left of {lost}")
+                    cluster.paging_counts[LOST] += 1
+                    raise _Stuck
                 raise InvariantError(f"liveness: {limit_ms} ms passed, and {missing}")
             if scheduler.now_ms >= self._help_ms:
                 self._help_ms = scheduler.now_ms + _HELP_EVERY_MS
@@ -229,7 +234,7 @@ class Settling:
         for node in self._cluster.nodes.values():
             machine = node.state.machine
             if (machine.applied_index == leader.state.machine.applied_index
-                    and b"".join(encode_state(machine)) != state):
+                    and not node.damaged_pages and b"".join(encode_state(machine)) != state):
                 raise InvariantError(f"equal states at equal applied index: {node.address} and "
                                      f"{leader.address} differ at index {machine.applied_index}")
 
@@ -255,11 +260,11 @@ class Settling:
         """A node verifies only its snapshot's pages by itself. It may never read other damaged
         pages, so a restart drops those."""
         for node in self._cluster.nodes.values():
-            if node.damaged_pages:
+            if node.damaged_pages and self._cluster.belongs(node.address):
                 snapshot = node.state.store.snapshot if node.running else None
                 if node.running and not (snapshot and unreadable(node.disk, snapshot.pages)):
                     node.crash(power_loss=False)
-                return f"{node.address} has not found its damaged pages"
+                return f"{node.address} has not repaired its damaged pages"
         return ""
 
     def _help_who_asks_in_vain(self) -> None:

@@ -124,9 +124,9 @@ class ExpiringSet(SortedSet):
         found = self._locate(message_id)
         return found and self._runs[found[0]].message(found[1])
 
-    def body_runs(self) -> list[list[Body]]:
-        """Return the bodies of the compact messages, run by run."""
-        return [run.bodies for run in self._runs]
+    def body_runs(self) -> list[tuple[Sequence[int], list[Body]]]:
+        """Return the ids and bodies of the compact messages, run by run."""
+        return [(run.places, run.bodies) for run in self._runs]
 
     def _locate(self, place: int) -> tuple[int, int] | None:
         which = bisect_right(self._starts, place) - 1

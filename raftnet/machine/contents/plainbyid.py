@@ -19,10 +19,16 @@ _STEP = 2_048                           # a search rotates by so many, and bisec
 
 
 def find(queue: Queue, ids: list[int]) -> list[PlainItem]:
-    """Return the plain messages that have one of these ascending ids. Each body is reached
-    separately, so pass only a few ids."""
-    return [(place, level.messages[at], priority) for priority, level in _levels(queue)
-            for at, place in _found(level.ids, ids)]
+    """Return the plain messages that have one of these ascending ids."""
+    found = []
+    for priority, level in _levels(queue):
+        turned = 0
+        for at, place in _found(level.ids, ids):
+            level.messages.rotate(turned - at)
+            turned = at
+            found.append((place, level.messages[0], priority))
+        level.messages.rotate(turned)
+    return found
 
 
 def present(queue: Queue, ids: list[int]) -> list[int]:

@@ -48,7 +48,7 @@ class MessageOperations:
         name, ids = messagecommands.decode_ids(command)
         if len(ids) > self._executor.config.ids_per_command_max:
             return LIMIT, b"ids_per_command_max"
-        change = self._promote if command[0] == Operation.PROMOTE else self._cancel
+        change = self._promote if command[0] == Operation.PROMOTE else self.cancel
         return OK, (self._perform, name, (change, ids))
 
     def _perform(self, name: bytes, what: tuple[Change, tuple[int, ...]]) -> Result:
@@ -66,7 +66,9 @@ class MessageOperations:
         status = WRONG_STATE if executor.journal is not None and any(outcomes) else OK
         return status, queueresults.encode_outcomes_result(outcomes)
 
-    def _cancel(self, name: bytes, queue: Queue, ids: list[int]) -> dict[int, IdOutcome]:
+    def cancel(self, name: bytes, queue: Queue, ids: list[int],
+               reason: bytes = _CANCELLED) -> dict[int, IdOutcome]:
+        """Remove these messages unless they are leased. Their jobs fail with the reason."""
         executor = self._executor
         plain = plainbyid.take_out(queue, _not_indexed(queue, ids))
         if plain:
@@ -77,14 +79,15 @@ class MessageOperations:
             if isinstance(entry, Lease):
                 found[message_id] = IdOutcome.LEASED
             elif entry is not None:
-                self._remove(name, queue, entry)
+                self._remove(name, queue, entry, reason)
                 found[message_id] = IdOutcome.DONE
         if removed := list(found.values()).count(IdOutcome.DONE):
             count_events(executor, queue, PURGED, removed)
             executor.touched(name)
         return found
 
-    def _remove(self, name: bytes, queue: Queue, entry: Message | tuple[int, int, Message]) -> None:
+    def _remove(self, name: bytes, queue: Queue, entry: Message | tuple[int, int, Message],
+                reason: bytes) -> None:
         groups_and_jobs = self._executor.groups_and_jobs
         if isinstance(entry, tuple):
             due_ms, _, message = entry
@@ -98,7 +101,7 @@ class MessageOperations:
             else:
                 groups_and_jobs.remove_behind(queue, message)
         if message.tags:
-            groups_and_jobs.leave(name, queue, message, jobs.FAILED, _CANCELLED, is_inside)
+            groups_and_jobs.leave(name, queue, message, jobs.FAILED, reason, is_inside)
 
     def _promote(self, name: bytes, queue: Queue, ids: list[int]) -> dict[int, IdOutcome]:
         found = dict.fromkeys(plainbyid.present(queue, _not_indexed(queue, ids)), IdOutcome.READY)

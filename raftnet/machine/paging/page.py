@@ -18,8 +18,8 @@ _PAGE, _NUMBER = attrgetter("page"), attrgetter("number")
 class Page:
     """Consecutive bodies, usually of one queue. Only the last page of a queue is still growing."""
 
-    __slots__ = ("__weakref__", "data", "ends", "extent", "following", "freed", "is_prefetched",
-                 "load", "read_body", "was_loaded")
+    __slots__ = ("__weakref__", "data", "ends", "extent", "following", "freed", "is_lost",
+                 "is_prefetched", "load", "read_body", "was_loaded")
 
     def __init__(self, load: Callable[["Page"], bytes]) -> None:
         self.data: bytes | bytearray | None = bytearray()   # None: only in the page files
@@ -28,6 +28,7 @@ class Page:
         self.extent: Any = None             # its place in the page files, once it is written
         self.following: ReferenceType[Page] | None = None   # the next page of the same queue
         self.is_prefetched = self.was_loaded = False
+        self.is_lost = False                # its bodies read as placeholders (../losses.py)
         self.read_body: Callable[[Page, int], bytes] | None = None      # without loading the page
         self.freed: deque[int] | None = None        # gets its size when it is freed
 

@@ -16,6 +16,7 @@ from collections import deque
 from collections.abc import Collection, Sequence
 from itertools import accumulate, repeat
 from operator import attrgetter
+from typing import Any
 from weakref import ReferenceType, ref
 
 from raftnet.config import PagingConfig
@@ -40,7 +41,7 @@ class Pager:
 
     __slots__ = ("_closed_bytes", "_config", "_filled", "_freed", "_idle_bytes", "_live_bytes",
                  "_must_write", "_open", "_open_bytes", "_recent", "has_pages", "is_paging",
-                 "store", "unchecked_bytes_left")
+                 "losses", "store", "unchecked_bytes_left")
 
     def __init__(self, config: PagingConfig | None = None, files: Files | None = None,
                  must_write: bool = False) -> None:
@@ -49,6 +50,7 @@ class Pager:
         self.store = None if files is None else PageStore(self._config, files)
         self.is_paging = False      # whether callers should pass new bodies to `page_out`
         self.has_pages = False      # False: every body is bytes
+        self.losses: Any = None     # a Losses, in a replay that may meet lost pages
         # Callers subtract the size of their input, and call `check` when this falls below 0.
         self.unchecked_bytes_left = _NEVER_BYTES if files is None else self._config.check_bytes
         self._open: dict[Key, Page] = {}
@@ -153,7 +155,8 @@ class Pager:
     def page_again(self, name: bytes, body: Body) -> Body:
         """Return what to hold for a body that outlives its neighbours, such as a dead letter. It
         is copied, so that it does not keep a mostly unused page alive."""
-        if isinstance(body, PagedBody) and 2 * len(body) > body.page.ends[-1]:
+        if isinstance(body, PagedBody) and (2 * len(body) > body.page.ends[-1]
+                                            or body.page.is_lost):
             return body
         return self.page_out(name, bytes(body)) if self.is_paging else bytes(body)
 
@@ -169,6 +172,12 @@ class Pager:
             copy = copies[body.number]
             assert isinstance(copy, PagedBody)
             body.page, body.number = copy.page, copy.number
+
+    def replace(self, name: bytes, body: PagedBody, data: bytes) -> None:
+        """Put a good copy of a damaged body into a new page, and point the body there."""
+        (copy,) = self.page_out_joined(name, memoryview(data), [len(data)])
+        assert isinstance(copy, PagedBody)
+        body.page, body.number = copy.page, copy.number
 
     def _page_bytes(self, name: Key) -> int:
         is_large = name and isinstance(name, bytes)

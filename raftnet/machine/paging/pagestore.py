@@ -1,8 +1,8 @@
 """PageStore: writes full pages to the page files in the background, and reads them back.
 
 A page keeps its bytes in memory until they are written, so a full or failing disk loses nothing. A
-page that cannot be read back raises StorageError. The node then stops without a reply, and its next
-start recovers the page.
+page that cannot be read back raises DamagedError. If a command was being applied, the node stops
+without a reply, and repairs the page after its restart.
 
 A page that is loaded a second time is probably read out of order. It then gets a checksum for each
 body, so that a body can be read alone from then on.

@@ -60,6 +60,8 @@ def _make_parcel(machine: MachineState, contents: Contents, target: int) -> int:
         scratch.time_ms, scratch.state_version = machine.time_ms, machine.state_version
         transfer.copy(machine, scratch, contents)
         transfer.remove(machine, contents)
+        if (losses := machine.executor.pager.losses) is not None:
+            losses.pack(scratch, contents.slots)
         chunks = list(_chunks(encode_state(scratch, is_parcel=True)))
     rows = tuple((slot, table.map.epochs[slot] + 1) for slot in shards.slots_in(contents.slots))
     table.parcel = Parcel(Label(table.map.store_id, table.number, target, index, machine.time_ms,
@@ -131,8 +133,12 @@ def _can_move(scratch: MachineState) -> bool:
 
 def drop(machine: MachineState, label: Label) -> Result:
     """Apply a DROP."""
-    table = machine.shards
-    if table.parcel is None or table.parcel.label != label:
+    table, losses = machine.shards, machine.executor.pager.losses
+    # A parcel that was packed again without its lost messages has another size and checksum.
+    was_repacked = (losses is not None and table.parcel is not None
+                    and table.parcel.label[:4] == label[:4]
+                    and losses.packed.pop(label.entry, None))
+    if table.parcel is None or table.parcel.label != label and not was_repacked:
         return EMPTY, b""
     table.parcel = None
     return OK, b""

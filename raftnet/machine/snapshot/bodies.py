@@ -84,6 +84,7 @@ class BodyWriter:
         return describe(page)
 
     def _contain(self, body: Body) -> tuple[int, bytes]:
+        assert not (type(body) is PagedBody and body.page.is_lost), "no placeholder is stored"
         length = len(body)
         if self._shares and length >= SHARED_BYTES_MIN:
             if self._reads_pages:

@@ -89,7 +89,10 @@ class PageTable:
             page.following = ref(following)
 
     def feed(self, piece: bytes) -> None:
-        """Take the next page's bytes, which are followed by a zero byte."""
+        """Take the next page's bytes, which are followed by a zero byte, or b"" if it is lost."""
+        if not piece and self._pager.losses is not None:
+            self._lose()
+            return
         page = self._arrive(len(piece) - 1)
         if piece[-1]:
             raise MalformedError("invalid snapshot: a page does not end with a zero byte")
@@ -98,12 +101,19 @@ class PageTable:
             self._pager.store.add(page)
 
     def adopt(self, extents: Sequence[Any]) -> None:
-        """Take the places of all pages in the store's files."""
+        """Take the places of all pages in the store's files; None for a lost page."""
         if len(extents) != self.missing:
             raise MalformedError(f"invalid snapshot: it refers to {self.missing} pages, but "
                                  f"lists {len(extents)}")
         for extent in extents:
-            self._arrive(extent.size).extent = extent
+            if extent is None:
+                self._lose()
+            else:
+                self._arrive(extent.size).extent = extent
+
+    def _lose(self) -> None:
+        self._pager.losses.lose(self._rows[self._arrived][0])
+        self._arrived += 1
 
     def _arrive(self, size: int) -> Page:
         page = self._rows[self._arrived][0]

@@ -34,14 +34,14 @@ KINDS: dict[int, Rule] = {
     **dict.fromkeys((Kind.CHANGE, Kind.TAKE_SNAPSHOT, Kind.READ_SNAPSHOT), Rule(Role.ADMIN)),
     **dict.fromkeys((Kind.JOIN, Kind.INVITE, Kind.PRE_VOTE, Kind.PRE_VOTE_REPLY, Kind.VOTE,
                      Kind.VOTE_REPLY, Kind.APPEND, Kind.APPEND_REPLY, Kind.HEARTBEAT,
-                     Kind.HEARTBEAT_REPLY, Kind.TIMEOUT_NOW, Kind.SNAPSHOT, Kind.SNAPSHOT_REPLY),
-                    Rule(Role.ROOT)),
+                     Kind.HEARTBEAT_REPLY, Kind.TIMEOUT_NOW, Kind.SNAPSHOT, Kind.SNAPSHOT_REPLY,
+                     Kind.BODIES), Rule(Role.ROOT)),
     # A node accepts these from nobody: a second AUTH, and its own answers.
     **dict.fromkeys((Kind.AUTH, Kind.AUTH_REPLY, Kind.HELLO_REPLY, Kind.ERROR, Kind.REPLY,
                      Kind.READ_REPLY, Kind.LOG_REPLY, Kind.STATUS_REPLY, Kind.SNAPSHOT_TAKEN,
                      Kind.SNAPSHOT_PART, Kind.WATCH_EVENT, Kind.JOIN_REPLY, Kind.INVITE_REPLY,
-                     Kind.CHANGE_REPLY, Kind.MEMORY_REPLY, Kind.STATISTICS_REPLY),
-                    Rule(Role.ROOT)),
+                     Kind.CHANGE_REPLY, Kind.MEMORY_REPLY, Kind.STATISTICS_REPLY,
+                     Kind.BODIES_REPLY), Rule(Role.ROOT)),
 }
 _OPERATIONS = {row.number: row.rule for row in ROWS}
 _READS = select(lambda row: row.reads)

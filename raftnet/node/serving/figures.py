@@ -95,6 +95,8 @@ class Figures:
             "subscriptions": len(executor.topics.by_topic),
             "schedules": len(executor.schedules.by_key),
             "log_bytes": status.log_bytes, "disk_full": int(status.disk_full),
+            "damaged_pages": len(state.damage.pages), "damaged_pages_found": state.damage.found,
+            "repair_stuck": int(state.damage.is_stuck),
             "disk_needed_bytes": self._memory.disk_needed_bytes,
             "disk_nearly_full": int(self._memory.refuses_for_disk),
             "memory_full": int(self._memory.use.full), "schedule_late_ms": self._schedule_late_ms()}

@@ -9,9 +9,10 @@ background, and meanwhile the machine is lent to it (applier.py).
 """
 
 from collections.abc import Callable
+from contextlib import suppress
 
 from raftnet import VERSION
-from raftnet.errors import ErrorCode, MalformedError
+from raftnet.errors import DamagedError, ErrorCode, MalformedError
 from raftnet.machine import cost
 from raftnet.machine.machine import Machine
 from raftnet.machine.sharding.table import RESTORED_TEXT
@@ -24,7 +25,7 @@ from raftnet.node.ports import Task
 from raftnet.node.serving.gateway import Gateway
 from raftnet.node.serving.watches import Watches
 from raftnet.node.snapshots.snapshots import Snapshots
-from raftnet.node.state import NodeState
+from raftnet.node.state import REPAIRING, NodeState
 from raftnet.raft.install import Incoming
 from raftnet.raft.membership import Member
 from raftnet.wire import listings, moves, requests
@@ -236,7 +237,11 @@ class Reads:
         state = self._state
         machine, found = state.machine, []
         machine.is_lent = True
-        task = state.background.run(lambda: found.append(read_within(machine, *question[3][:2])))
+
+        def work() -> None:
+            with suppress(DamagedError):
+                found.append(read_within(machine, *question[3][:2]))
+        task = state.background.run(work)
         self.beside = machine, found, task, question
         self.end_beside()
 
@@ -248,8 +253,17 @@ class Reads:
         if task.error is not None:
             raise task.error
         self.beside, machine.is_lent = None, False
-        self._answer_read(question, machine, *found[0])
+        if found:
+            self._answer_read(question, machine, *found[0])
+        else:
+            self._refuse_damaged(question)
         return True
+
+    def _refuse_damaged(self, question: tuple) -> int:
+        """A read changes nothing, so the node keeps running and repairs the page."""
+        self._state.refuse(*question[:2], ErrorCode.NOT_READY, REPAIRING)
+        self._state.due_ms = 0
+        return 0
 
     def _answer(self, question: tuple) -> int:
         """The bytes of the answer."""
@@ -262,7 +276,10 @@ class Reads:
             if cost.of_read(command, machine.executor) > state.config.gateway.apply_work_max:
                 self._read_beside(question)
                 return 0
-            found = read_within(machine, command, prefix) if prefix else machine.read(command)
+            try:
+                found = read_within(machine, command, prefix) if prefix else machine.read(command)
+            except DamagedError:
+                return self._refuse_damaged(question)
             return self._answer_read(question, machine, *found)
         if kind == Kind.REQUEST:
             if self._access.has_ended(client):
@@ -387,7 +404,8 @@ class Reads:
         """A snapshot that comes, or waits to be installed; not one that the log has overtaken."""
         raft = self._state.raft
         incoming = raft.incoming
-        if incoming is None or incoming.identity.index <= raft.log.commit_index:
+        if incoming is None or (incoming.identity.index <= raft.log.commit_index
+                                and not incoming.is_fetched):
             return None
         return incoming
 
@@ -416,7 +434,7 @@ class Reads:
             doing = "verifying" if incoming.written else "receiving"
             notes.append(f"{doing} a snapshot up to entry {incoming.identity.index}")
         notes += [note for note in (state.memory_note, state.disk_note, state.limits_note,
-                                    state.mover_note) if note]
+                                    state.mover_note, state.damage.note) if note]
         return "; ".join(notes)
 
     def _member_status(self, member: Member) -> MemberStatus:

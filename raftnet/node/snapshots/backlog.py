@@ -61,7 +61,7 @@ class Backlog:
         left = config.verify_step_bytes
         while left > 0 and self._next_page < len(snapshot.pages):
             place = snapshot.pages[self._next_page]
-            state.pages.run(partial(state.pages.read_place, place))
+            state.pages.run(partial(state.pages.verify, [place]))
             self._next_page += 1
             left -= place.size
         if self._next_page >= len(snapshot.pages):

@@ -9,7 +9,7 @@ Elsewhere: who asks for a snapshot and when (snapshots.py), the process that mak
 (snapshotprocess.py), the bytes of the files (storage/), of the state (machine/snapshot/).
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import chain
 
@@ -23,6 +23,7 @@ from raftnet.raft.membership import NO_MEMBERSHIP, Membership, decode_membership
 from raftnet.raft.types import SnapshotMeta
 from raftnet.storage.logfile import LOG_NAME, LogFile
 from raftnet.storage.pagefiles import Extent, PageFiles
+from raftnet.storage.pagetable import Place
 from raftnet.storage.records import HEADER_BYTES, decode_header
 from raftnet.storage.snapshot import SNAPSHOT_NAME, SnapshotFile, write_snapshot
 
@@ -57,14 +58,15 @@ class SnapshotOrder:
 
 
 def load_machine(snapshot: SnapshotFile, config: Config, pager: Pager | None = None,
-                 extents: list[Extent] | None = None) -> Machine:
+                 extents: Sequence[Extent | None] | None = None,
+                 lost: Container[Place] = ()) -> Machine:
     """The machine in a snapshot. Without the `extents` of its pages, these are read and copied.
     Raises DamagedError where bytes are damaged, StorageError where a program of another version
     wrote them."""
     loader = StateLoader(config.machine, config.wire, pager)
     try:
         for piece in chain(snapshot.pieces(trusts_verify=True),
-                           () if extents else snapshot.page_pieces()):
+                           () if extents else snapshot.page_pieces(lost)):
             loader.feed(piece)
         if extents:
             loader.adopt(extents)
@@ -86,7 +88,8 @@ def check_machine(machine: Machine, snapshot: SnapshotFile) -> None:
 
 def rebuild(disk, config: Config, index: int | None = None, report: Report = lambda text: None,
             watch: Watch | None = None, whole: bool = False, term: int = 0,
-            pager: Pager | None = None, pages: PageFiles | None = None) -> Rebuilt:
+            pager: Pager | None = None, pages: PageFiles | None = None,
+            lost: Container[Place] = ()) -> Rebuilt:
     """The state of a data directory after the entry at `index` (None: the last in the log).
 
     It begins with the snapshot; with the log's first entry instead, where that is entry 1 and
@@ -94,12 +97,12 @@ def rebuild(disk, config: Config, index: int | None = None, report: Report = lam
     state that it begins with (None, None), then each entry that is applied and what came of it.
     Where the `term` of that entry is given, what follows its record in the log is not read.
     Without a `pager`, all message bodies are held in memory. With the pager's `pages` on the same
-    disk, the snapshot's pages are not copied.
+    disk, the snapshot's pages are not copied. `lost` pages are left to the pager's `losses`.
     Raises CorruptFileError, and StorageError where the files do not hold that index.
     """
     log = _open_log(disk, report, (index, term) if term else None)
     try:
-        rebuilt = _begin(disk, config, log, index, whole, pager, pages)
+        rebuilt = _begin(disk, config, log, index, whole, pager, pages, lost)
         last = log.last_index if index is None else index
         if not rebuilt.index <= last <= max(rebuilt.index, log.last_index):
             first = rebuilt.index if log.base_index else 1
@@ -109,6 +112,8 @@ def rebuild(disk, config: Config, index: int | None = None, report: Report = lam
         if watch is not None:
             watch(rebuilt, None, None)
         for entry in _entries(log, rebuilt.index + 1, last):
+            if lost:
+                pager.losses.before_apply(rebuilt.machine, entry)
             applied = rebuilt.machine.apply(entry)
             rebuilt.index, rebuilt.term = entry.index, entry.term
             if entry.kind == EntryKind.MEMBERSHIP:
@@ -169,7 +174,7 @@ def _rebuild_what_stays(disk, config: Config, order: SnapshotOrder, report: Repo
 
 
 def _begin(disk, config: Config, log: LogFile, index: int | None, whole: bool,
-           pager: Pager | None, pages: PageFiles | None) -> Rebuilt:
+           pager: Pager | None, pages: PageFiles | None, lost: Container[Place]) -> Rebuilt:
     """The state that entries are to be applied to, and what is known of the files."""
     known = log.last_index, log.torn_bytes
     nothing = Rebuilt(Machine(config.machine, config.wire, pager), 0, 0, 0, NO_MEMBERSHIP, *known)
@@ -193,8 +198,11 @@ def _begin(disk, config: Config, log: LogFile, index: int | None, whole: bool,
         if fits and not log.base_index and (whole or below):
             nothing.snapshot_index = meta.index
             return nothing
-        extents = None if pages is None else pages.adopt(meta.index, snapshot.pages)
-        return Rebuilt(load_machine(snapshot, config, pager, extents), meta.index, meta.term,
+        extents = None
+        if pages is not None:
+            intact = iter(pages.adopt(meta.index, [p for p in snapshot.pages if p not in lost]))
+            extents = [None if place in lost else next(intact) for place in snapshot.pages]
+        return Rebuilt(load_machine(snapshot, config, pager, extents, lost), meta.index, meta.term,
                        meta.membership_index, meta.membership, *known, meta.index)
     finally:
         snapshot.close()

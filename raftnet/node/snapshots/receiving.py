@@ -8,7 +8,6 @@ If most of the received file is pages, it becomes a page file, so that they are 
 
 from collections import deque
 from collections.abc import Iterator
-from itertools import chain
 
 from raftnet.errors import CorruptFileError, DiskFullError, MalformedError
 from raftnet.machine.dismantle import dismantle
@@ -51,9 +50,8 @@ class Receiver:
 
     def _verify(self, file: SnapshotFile) -> Iterator[int]:
         """Gives the bytes of each piece. Raises StorageError: the node ends, and heals at its
-        next start."""
-        pages = self._state.pages
-        for piece in chain(file.pieces(), map(pages.read_place, file.pages) if pages else ()):
+        next start. The pages were verified when they were sent."""
+        for piece in file.pieces():
             yield len(piece)
             if file.closed:
                 return

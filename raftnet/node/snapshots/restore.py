@@ -3,32 +3,40 @@
 The result is a new cluster of one node, under new ids, so that nothing of the old cluster is ever
 taken for it. From a backup it holds what that held; from a directory all of its log, also what was
 never committed. Its counters and its log index jump ahead, so that no number is given out twice.
+
+Messages in damaged pages are left out only if the caller accepts the loss, and are listed then.
 """
 
+import json
 import os
 from collections.abc import Callable
 
 from raftnet.config import Config
 from raftnet.errors import CorruptFileError, StorageError
+from raftnet.machine.losses import Losses, Lost
 from raftnet.machine.machine import Machine
 from raftnet.machine.paging.pager import Pager
 from raftnet.machine.sharding.table import RESTORED_TEXT
 from raftnet.machine.snapshot.state import encode_state
-from raftnet.node.snapshots.rebuild import load_machine, rebuild
+from raftnet.node.snapshots.rebuild import Rebuilt, load_machine, rebuild
 from raftnet.raft.clusterid import cluster_id_of
+from raftnet.storage.damage import SetAside, sets_aside
 from raftnet.storage.disk import Disk
 from raftnet.storage.logfile import LOG_NAME
+from raftnet.storage.metafile import write_renamed
 from raftnet.storage.numbering import Numbering, choose_numbering
 from raftnet.storage.pagefiles import PageFiles
 from raftnet.storage.pagetable import refuse_page_file
+from raftnet.storage.records import HEADER_BYTES
 from raftnet.storage.snapshot import SNAPSHOT_NAME, SnapshotFile
 from raftnet.storage.store import Image, Report, Store
 
+LOST_NAME = "lost-messages.jsonl"
 _COUNTERS_SINCE = 2     # the first state version whose snapshots hold deliveries and key versions
 
 
 def restore(disk, path: str, address: str, make_node_id: Callable[[], int], config: Config,
-            report: Report, warn: Report | None = None) -> None:
+            report: Report, warn: Report | None = None, accepts_loss: bool = False) -> None:
     """Make the empty directory that of a new cluster of the node at `address`, with the state of a
     backup (a file) or of a stopped node (its data directory). Warnings go to `warn`, or else to
     `report`.
@@ -38,7 +46,8 @@ def restore(disk, path: str, address: str, make_node_id: Callable[[], int], conf
     """
     temporary = Disk(disk.directory)
     try:
-        _restore(disk, os.path.abspath(path), address, make_node_id, config, report, warn,
+        _restore(disk, os.path.abspath(path), address, make_node_id, config, report,
+                 warn or report, accepts_loss,
                  Pager(config.paging, PageFiles(temporary, is_temporary=True), must_write=True))
     except CorruptFileError:
         refuse_page_file(path)
@@ -48,16 +57,16 @@ def restore(disk, path: str, address: str, make_node_id: Callable[[], int], conf
 
 
 def _restore(disk, path: str, address: str, make_node_id: Callable[[], int], config: Config,
-             report: Report, warn: Report | None, pager: Pager) -> None:
-    source = Disk(path if os.path.isdir(path) else os.path.dirname(path))
-    if os.path.isdir(path):
-        if not source.exists(LOG_NAME):     # and nothing is made in it
-            raise StorageError(f"{path}: not a node's data directory: it has no log file")
-        source.lock()       # a node that runs there must be stopped first
+             report: Report, warn: Report, accepts_loss: bool, pager: Pager) -> None:
+    lost = Lost()
+    if (source := _source_files(path, warn)) is not None:
+        directory = Disk(source.directory)
+        directory.lock()    # a node that runs there must be stopped first
         try:
-            rebuilt = rebuild(source, config, report=report, pager=pager)
+            rebuilt, lost = _replay(source, config, report, accepts_loss, pager)
         finally:
             source.close_all()
+            directory.close_all()
         machine, term, membership = rebuilt.machine, rebuilt.term, rebuilt.membership
         if not rebuilt.index:
             raise StorageError(f"{path}: there is no data to restore")
@@ -65,6 +74,7 @@ def _restore(disk, path: str, address: str, make_node_id: Callable[[], int], con
     else:
         if not os.path.isfile(path):
             raise StorageError(f"{path}: no such file or directory to restore from")
+        source = Disk(os.path.dirname(path))
         file = SnapshotFile.open(source, os.path.basename(path))
         try:
             machine = load_machine(file, config, pager)     # before anything is made of it
@@ -77,13 +87,54 @@ def _restore(disk, path: str, address: str, make_node_id: Callable[[], int], con
     membership = membership.with_state_version(machine.state_version)
     image = Image(numbering.log_index, term, membership, machine.digest, encode_state(machine))
     size = Store.restore(disk, make_node_id, cluster_id_of, image, address, report)
+    if lost:
+        disk.close(write_renamed(disk, LOST_NAME, "".join(
+            json.dumps({"queue": name.decode(errors="backslashreplace"), "id": message_id}) + "\n"
+            for name, message_id in sorted(lost.messages)).encode()))
+        warn(f"gave up {lost}; the messages are listed in {disk.path(LOST_NAME)}")
     if machine.shards.is_restored:
-        (warn or report)(RESTORED_TEXT)
+        warn(RESTORED_TEXT)
     if numbering.warning:
-        (warn or report)(numbering.warning)
+        warn(numbering.warning)
     report(f"{disk.path(SNAPSHOT_NAME)}: restored up to entry {source_index}, {size} bytes; the "
            f"log continues after entry {numbering.log_index}, and ids and versions start at "
            f"{numbering.number}")
+
+
+def _source_files(path: str, warn: Report) -> Disk | None:
+    """Return the files of a node that the path stands for, or None if it may be a backup. DIR means
+    the newest files that were set aside if it has no other data, and DIR/damaged-N names a set."""
+    if not os.path.isdir(path):
+        files = SetAside(*os.path.split(path))
+        return files if not os.path.exists(path) and files.exists(LOG_NAME) else None
+    source = Disk(path)
+    has_log = os.path.isfile(source.path(LOG_NAME))
+    if sets := sets_aside(source):
+        if not (source.exists(SNAPSHOT_NAME)
+                or has_log and os.path.getsize(source.path(LOG_NAME)) > HEADER_BYTES):
+            warn(f"{path} has no current data: restoring from the files {sets[-1]}.*")
+            return SetAside(path, sets[-1])
+        warn(f"{path} also has files that were set aside: if the node had not caught up since, "
+             f"use --restore {source.path(sets[-1])} instead")
+    if not has_log:     # and nothing is made in it
+        raise StorageError(f"{path}: not a node's data directory: it has no log file")
+    return source
+
+
+def _replay(source: Disk, config: Config, report: Report, accepts_loss: bool,
+            pager: Pager) -> tuple[Rebuilt, Lost]:
+    """Return the state at the end of the log, without the messages that are lost."""
+    has_snapshot = source.exists(SNAPSHOT_NAME)
+    damaged = SnapshotFile.open(source, SNAPSHOT_NAME).damaged_pages() if has_snapshot else {}
+    if not damaged:
+        return rebuild(source, config, report=report, pager=pager), Lost()
+    pager.losses = losses = Losses(os.urandom(16))
+    rebuilt = rebuild(source, config, report=report, whole=True, pager=pager, lost=damaged)
+    if (lost := losses.remove(rebuilt.machine)) and not accepts_loss:
+        raise StorageError(f"{next(iter(damaged.values()))}; restore from a complete copy of this "
+                           f"or another member's data directory, or add --accept-loss to give up "
+                           f"{lost} and save the rest")
+    return rebuilt, lost
 
 
 def _raise_counters(machine: Machine, path: str) -> Numbering:

@@ -1,14 +1,16 @@
 """Snapshots of one node: making them, cutting the log behind them, giving and receiving them.
 
 A forked copy of the node writes a snapshot (capture.py). If the copy dies, a new process makes the
-snapshot from the files (rebuild.py). An order without a name only checks the files. The pages of a
-snapshot are pinned from its order until its file is closed.
+snapshot from the files (rebuild.py). That snapshot contains every body, so beside a backlog the
+fork is tried again first. An order without a name only checks the files. The pages of a snapshot
+are pinned from its order until its file is closed.
 
 The log is cut only behind a durable snapshot. It keeps a tail for followers that are merely slow,
 and is not cut while one of them installs (receiving.py), up to a bound.
 
 Besides the size of the log, three parts ask for snapshots: footprint.py to shrink the files,
-backlog.py to save new pages, and replay.py to keep the next start short.
+backlog.py to save new pages, and replay.py to keep the next start short. A snapshot that
+refers to damaged pages or emptied files (sparsefiles.py) is replaced even without a newer entry.
 """
 
 from contextlib import nullcontext
@@ -24,8 +26,10 @@ from raftnet.node.snapshots.footprint import Footprint
 from raftnet.node.snapshots.rebuild import SnapshotOrder
 from raftnet.node.snapshots.receiving import Receiver
 from raftnet.node.snapshots.replay import Replay
-from raftnet.node.state import NodeState
+from raftnet.node.snapshots.sparsefiles import SparseFiles
+from raftnet.node.state import REPAIRING, NodeState
 from raftnet.raft.types import Compaction, Job, Snapshot, SnapshotMeta
+from raftnet.storage.pagetable import SUSPECT_NAME
 from raftnet.storage.records import HEADER_BYTES
 from raftnet.storage.snapshot import MADE_PREFIX, SnapshotFile
 from raftnet.wire.frames import Kind
@@ -35,6 +39,8 @@ from raftnet.wire.snapshots import (
 _BEHIND_ENTRIES_MAX = 1_000     # of what is committed: as many as a turn applies out of the file
 _BEHIND_BYTES_MAX = 32 << 20    # the same in bytes, because entries may be large
 _WAITING_WEIGHT = 5             # of paged messages, so that they cost other traffic little
+_FORKS_MAX = 3                  # that may die in a row beside a backlog
+_FORK_RETRY_MS, _REPAIR_RETRY_MS = 1_000, 3_000
 _FULL = "this node's disk is full: free up disk space"
 
 
@@ -58,6 +64,9 @@ class Snapshots:
         self.receiver = Receiver(self._state)
         self.replay = Replay(self._state, 0)
         self._backlog = Backlog(self._state)
+        self._sparse_files = SparseFiles(self._state)
+        self._replace_ms: int | None = None         # from then on, a snapshot frees disk space
+        self._dead_forks = 0                        # in a row
         self.needs_machine = False                  # one is due, but the machine is lent
         self._replayed_index = 0                    # of the snapshot that the order's process loads
         self._is_forked = False                     # whether a copy of this node makes the order
@@ -112,6 +121,11 @@ class Snapshots:
             self._let_go()
         if state.disk_full and self._askers and self._order is None:
             self._refuse_askers(ErrorCode.DISK_FULL, _FULL)
+        if state.damage.is_stuck and self._askers:
+            self._refuse_askers(ErrorCode.NOT_READY, REPAIRING)
+        if (state.now_ms >= self._sparse_files.due_ms and self._order is None
+                and self._sparse_files.tick() and self._current and self._current.pages):
+            self._replace_ms = 0
         self.receiver.go_on()
         is_due = self._order is None and self._is_due()
         self.needs_machine = is_due and state.machine.is_lent
@@ -128,7 +142,7 @@ class Snapshots:
         self.footprint.update(self.is_idle, self._backlog.paged_bytes)
         self.replay.update(self.index, self._cost_bytes())
         if (self.is_idle and self.replay.needs_check(self.index)
-                and not (state.machine.is_lent or state.disk_full)):
+                and not (state.machine.is_lent or state.disk_full or state.damage.pages)):
             self._begin_order("")
             state.due_ms = 0
 
@@ -144,6 +158,10 @@ class Snapshots:
 
     def _is_due(self) -> bool:
         state = self._state
+        if state.is_stalled:
+            return state.damage.wants_snapshot and self._must_replace()
+        if (state.damage.wants_snapshot or self._replace_ms is not None) and self._must_replace():
+            return True
         is_wanted = (self.footprint.wants_snapshot or self._backlog.wants_snapshot
                      or self.replay.wants_snapshot)
         if not (self._askers or is_wanted) and state.store.log_bytes <= self._trigger_bytes:
@@ -165,6 +183,19 @@ class Snapshots:
                 and not self._keeps_log(self.index)):
             grown = store.log_bytes
         return is_wanted or grown > self._trigger_bytes
+
+    def _must_replace(self) -> bool:
+        state = self._state
+        if state.damage.wants_snapshot:
+            self._retry_ms = min(self._retry_ms, state.now_ms + _REPAIR_RETRY_MS)
+        if state.now_ms < self._retry_ms or state.disk_full or self.receiver.pinned_index:
+            return False
+        if state.damage.wants_snapshot:
+            return state.damage.snapshot is self._current
+        # Readers know a snapshot only by its index, so they must finish first.
+        used_ms = self._used_ms.get(state.machine.applied_index)
+        return state.now_ms >= self._replace_ms and (
+            used_ms is None or state.now_ms >= used_ms + self._config.shrink_wait_ms)
 
     @property
     def _trigger_bytes(self) -> int:
@@ -243,9 +274,16 @@ class Snapshots:
         made = SnapshotFile.open(self._state.store.disk, order.name)
         self._made = made.meta
         made.close()
+        is_doubled = not self._is_forked and self._has_backlog
+        self._replace_ms = self._state.now_ms + self._config.retry_ms if is_doubled else None
+        self._dead_forks = 0
         self.footprint.made(self._made.size)
         self._state.actions.say("snapshot", "finished the snapshot up to entry %d: %d bytes",
                                 self._made.index, made.file_bytes)
+
+    @property
+    def _has_backlog(self) -> bool:
+        return self._backlog.paged_bytes > self._config.obsolete_bytes_min
 
     def failed(self, order: SnapshotOrder, reason: str, has_died: bool = False) -> None:
         """Handle a snapshot or a check that failed; the log is not compacted. `has_died` means that
@@ -256,12 +294,20 @@ class Snapshots:
             return
         if not order.name:
             self._order = None
+            state.damage.is_suspected |= state.store.disk.exists(SUSPECT_NAME)
             if state.raft.log.snapshot_index == self._replayed_index:   # else an install came first
                 self.replay.checked(self._replayed_index, reason)
             return
         if state.store.disk.exists(order.name):
             state.store.disk.remove(order.name)     # a part of it: it takes up space
-        if has_died and self._is_forked:
+        self._dead_forks += has_died and self._is_forked
+        if has_died and self._is_forked and (
+                state.damage.pages or self._has_backlog and self._dead_forks < _FORKS_MAX):
+            self._order, self._replace_ms = None, 0
+            self._retry_ms = state.now_ms + _FORK_RETRY_MS * self._dead_forks
+            state.actions.say("snapshot", "%s; trying again", reason, level=WARNING)
+            return
+        if has_died and self._is_forked and order.index > self.index:
             self._ordered = self._is_forked = False
             state.actions.say("snapshot", "%s; making the snapshot from the files instead", reason,
                               level=WARNING)
@@ -289,7 +335,7 @@ class Snapshots:
         if self._made is None or self._cutting is not None:
             return
         meta, store, log = self._made, state.store, state.raft.log
-        if meta.index <= log.snapshot_index:
+        if meta.index < log.snapshot_index:
             self._void()        # an installed one is newer
             return
         if log.stable_index < meta.index:
@@ -352,7 +398,12 @@ class Snapshots:
         state = self._state
         self._current = state.store.snapshot
         for old in state.store.take_replaced():
-            self._kept[old] = self._kept_until(old)
+            if old.meta.index < self.index:
+                self._kept[old] = self._kept_until(old)
+                continue
+            old.close()
+            if state.pages is not None:
+                state.pages.supersede(self.index)
         self._used_ms.clear()
         while len(self._kept) > self._config.kept_max:      # each takes its size of the disk
             self._kept.pop(oldest := min(self._kept, key=self._kept.get))
@@ -368,9 +419,10 @@ class Snapshots:
                 self._askers.append((client, request_id, index))
 
     def _kept_until(self, old: SnapshotFile) -> int:
-        """Return when to close a replaced snapshot. A large one stays only for a recent reader."""
+        """Return when to close a replaced snapshot. If it is large or pins page files, it stays
+        only for a recent reader."""
         config, size = self._config, old.meta.size
-        if size <= self.footprint.limit_tail(config.small_state_bytes):
+        if not old.pages and size <= self.footprint.limit_tail(config.small_state_bytes):
             return self._state.now_ms + config.kept_ms
         return self._used_ms.get(old.meta.index, -config.kept_ms) + config.kept_ms
 
@@ -382,17 +434,23 @@ class Snapshots:
     # --- giving one to followers and clients
 
     def fill(self, message: Snapshot) -> bool:
-        """Put the bytes into a chunk for a follower; False where that snapshot is gone."""
+        """Put the bytes into a chunk for a follower; False if the snapshot is gone or damaged."""
         for file in self._files():
             if file.meta.identity == message.identity:
-                message.data = self._read(file, message.offset, message.count)
-                return True
+                message.data = self._read(file, message.offset, message.count) or b""
+                return bool(message.data)
         return False
 
     def _files(self) -> list[SnapshotFile]:
         return [*([self._current] if self._current is not None else []), *self._kept]
 
-    def _read(self, file: SnapshotFile, offset: int, count: int) -> bytes:
+    def _read(self, file: SnapshotFile, offset: int, count: int) -> bytes | None:
+        """Return None if a page is damaged. Finding that starts the repair."""
+        state = self._state
+        if file is state.damage.snapshot or (
+                state.pages is not None and not state.pages.verify(file.pages_from(offset, count))):
+            state.due_ms = 0
+            return None
         if file in self._kept:
             self._kept[file] = self._state.now_ms + self._config.kept_ms
         self._used_ms[file.meta.index] = self._state.now_ms
@@ -402,7 +460,7 @@ class Snapshots:
         """A client wants one that has everything applied so far."""
         state = self._state
         applied = state.machine.applied_index
-        if self._current is not None and self.index >= applied:
+        if self._current not in (None, state.damage.snapshot) and self.index >= applied:
             self._answer(client, request_id)
             return
         if not applied:     # and a node that was removed never hears what is committed
@@ -440,8 +498,11 @@ class Snapshots:
             state.refuse(client, request_id, ErrorCode.BAD_REQUEST,
                          f"offset {offset} is past the end of the snapshot, which has "
                          f"{file.meta.size} bytes")
+        elif (data := self._read(file, offset,
+                                 min(count, PART_BYTES_MAX, file.meta.size - offset))) is None:
+            state.refuse(client, request_id, ErrorCode.NO_SNAPSHOT, "this snapshot has a damaged "
+                         "page, which the node is repairing: take a new snapshot")
         else:
-            data = self._read(file, offset, min(count, PART_BYTES_MAX, file.meta.size - offset))
             state.answers.append((client, request_id, Kind.SNAPSHOT_PART, (
                 encode_snapshot_part(Part(index, file.meta.size, offset, data)))))
             return len(data)

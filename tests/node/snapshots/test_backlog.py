@@ -6,7 +6,7 @@ from dataclasses import replace
 from unittest import mock
 
 from raftnet.config import PagingConfig
-from raftnet.errors import CorruptFileError, DamagedError, StorageError
+from raftnet.errors import DamagedError, StorageError
 from raftnet.machine.snapshot.state import encode_state
 from raftnet.node.snapshots.rebuild import load_machine
 from raftnet.storage.pagetable import SUSPECT_NAME, file_number
@@ -143,6 +143,37 @@ class TestPages(BacklogCase):
         self.node.restart()
         self.assert_holds_backlog(self.node.state.machine)
 
+    def test_dead_forks_do_not_double_a_backlog_for_long(self):
+        def make_snapshot(node, order):
+            if node.ports.capture is not None and next(dies, False):
+                node.replica.snapshots.failed(order, "killed", has_died=True)
+            else:
+                type(self.nodes).make_snapshot(self.nodes, node, order)
+        for deaths in (2, 3, 4):
+            self.start(log_bytes_min=NEVER, obsolete_bytes_min=1_000, retry_ms=6_000)
+            self.fill()
+            self.nodes.make_snapshot, dies = make_snapshot, iter([True] * deaths)
+            self.take()
+            self.assertEqual(bool(self.node.state.store.snapshot.pages), deaths == 2)
+            self.nodes.run_until(lambda: self.node.state.store.snapshot.pages)
+
+    def test_a_few_messages_do_not_keep_a_large_file(self):
+        self.start(log_bytes_min=NEVER, page_slack_bytes=5_000)
+        self.fill()
+        self.wait(12_000)
+        self.assertEqual(self.count_lines("finished the snapshot"), 0)
+        self.execute(commands.encode_dequeue(b"q", BODIES - 12))
+        del self.bodies[:-12]
+        self.take()
+        disk = self.node.disk
+        self.nodes.run_until(lambda: 24 * BODY_BYTES > sum(
+            len(disk.get(name)) for name in disk.list() if file_number(name)))
+        self.wait(20_000)
+        self.assertEqual(self.count_lines("finished the snapshot"), 2)
+        self.node.disk = disk.crash(min)
+        self.node.start()
+        self.assert_holds_backlog(self.node.state.machine)
+
     def test_a_damaged_page_is_found_in_the_background_and_at_the_next_start(self):
         self.start(verify_step_bytes=10_000, verify_pause_ms=1_000)
         self.fill()
@@ -151,7 +182,10 @@ class TestPages(BacklogCase):
         self.node.disk.spoil("pages-1", 30_000)
         with self.assertRaisesRegex(StorageError, "pages-1: damaged at byte"):
             self.wait(9_000)
-        self.assertRaises(CorruptFileError, self.node.restart)
+        self.node.restart()
+        place, = self.node.state.store.damaged_pages
+        self.assertIn(30_000 - place.offset, range(place.size))
+        self.node.disk.kill()
         Store.set_aside(self.node.disk, [], bytes(16))
         self.assertEqual([name for name in self.node.disk.list() if "pages" in name],
                          ["damaged-1.pages-1"])

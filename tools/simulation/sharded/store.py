@@ -23,6 +23,7 @@ from raftnet.wire import shards as wire
 from raftnet.wire.shards import ALL_SLOTS, slots_in
 from raftnet.wire.slots import FIRST_SHARD
 from tools.simulation.cluster import Profile, SimulatedCluster
+from tools.simulation.collector import collector_off
 from tools.simulation.events import Scheduler
 from tools.simulation.network import NetworkProfile, SimulatedNetwork
 from tools.simulation.node import SimulatedNode
@@ -121,6 +122,7 @@ class SimulatedStore:
 
     # --- a run
 
+    @collector_off()
     def run(self, faults_ms: int, steps: int | None = None) -> None:
         """Form the store, run it with faults, repair them and check. Raises InvariantError."""
         first, network = self.shards[0], replace(self.network.profile)

@@ -1,0 +1,26 @@
+"""Damage: what a node knows about its damaged pages. repair/repair.py keeps it up to date."""
+
+from dataclasses import dataclass, field
+
+from raftnet.storage.pagetable import Place
+from raftnet.storage.snapshot import SnapshotFile
+
+
+@dataclass(slots=True)
+class Damage:
+    """Part of the NodeState."""
+
+    pages: dict[Place, str] = field(default_factory=dict)   # with their errors, until repaired
+    found: int = 0                          # damaged pages since the process started
+    is_suspected: bool = False              # a child process has failed to read a page
+    is_stuck: bool = False                  # no member has supplied some of the bodies
+    snapshot: SnapshotFile | None = None    # the current snapshot, if it refers to `pages`
+    wants_snapshot: bool = False            # that snapshot can be replaced now
+
+    @property
+    def note(self) -> str:
+        """A line for the node's status, or ""."""
+        if self.is_stuck:
+            return ("no reachable member has a good copy of some damaged messages: start all "
+                    "members, and run `raftnet why`")
+        return f"repairing {len(self.pages)} damaged page(s)" if self.pages else ""

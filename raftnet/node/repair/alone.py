@@ -1,0 +1,64 @@
+"""The start of a node with damaged pages that is the only member of its cluster.
+
+Nobody can supply the bodies, but the log may show that their messages are gone. The node replays it
+with placeholders. If none survives, the result becomes the snapshot. The log is cut there, because
+a member that replayed it later would get another digest.
+"""
+
+from collections import deque
+
+from raftnet.config import Config
+from raftnet.errors import StorageError
+from raftnet.machine.dismantle import dismantle
+from raftnet.machine.losses import Losses
+from raftnet.machine.paging.pager import Pager
+from raftnet.machine.snapshot.state import encode_state
+from raftnet.node.snapshots.capture import Capture
+from raftnet.node.snapshots.rebuild import SnapshotOrder, rebuild
+from raftnet.raft.types import Job
+from raftnet.storage.pagefiles import Extent, PageFiles
+from raftnet.storage.records import Report
+from raftnet.storage.snapshot import RECEIVED_NAME, SnapshotFile
+from raftnet.storage.store import Store
+
+
+def is_alone(store: Store) -> bool:
+    """Return whether this node is the only member, so that its whole log will be committed."""
+    members = () if store.membership is None else store.membership.members
+    return [member.node_id for member in members] == [store.node_id]
+
+
+def repair_alone(store: Store, config: Config, pages: PageFiles, mark: bytes,
+                 report: Report) -> None:
+    """Replace the snapshot, and close the store. `mark` is random. Raises StorageError if messages
+    are lost; the data is then unchanged."""
+    disk, error = store.disk, next(iter(store.damaged_pages.values()))
+    assert store.cluster_id is not None
+    pages.skip_existing()
+    pager = Pager(config.paging, pages, must_write=True)
+    pager.losses = losses = Losses(mark)
+    try:
+        rebuilt = rebuild(disk, config, whole=True, pager=pager, pages=pages,
+                          lost=store.damaged_pages)
+        machine = rebuilt.machine
+        if lost := losses.remove(machine):
+            raise StorageError(
+                f"{error}; no other node has this data. To give up {lost} and save the rest, start "
+                f"with a new data directory and --restore {disk.directory} --accept-loss")
+        pages.wait()
+        pages.keep()
+        pages.wait()
+        extents: list[Extent] = []
+        order = SnapshotOrder(RECEIVED_NAME, rebuilt.index, rebuilt.term, machine.digest,
+                              store.cluster_id)
+        Capture(order, rebuilt.membership_index, rebuilt.membership,
+                encode_state(machine, extents=extents), (each.place for each in extents)
+                ).write(disk)
+    finally:
+        pages.stop()        # before the machine goes, or its pages would be freed
+    store.perform([Job(0, None, [], install=SnapshotFile.open(disk, RECEIVED_NAME).meta)])
+    pages.clear_suspicion()
+    store.close()
+    deque(dismantle(machine, config.snapshot.slice_messages), maxlen=0)
+    report(f"{error}; repaired {len(store.damaged_pages)} damaged page(s), and nothing was lost; "
+           "check the disk")

@@ -1,0 +1,45 @@
+"""Findings about damaged pages: a repair that runs, cannot finish, or has finished."""
+
+from collections.abc import Iterator
+
+from raftnet.client.values.advice import AS_BEFORE
+from raftnet.report.clusterview import ClusterView, Finding
+
+_MANUAL = 'See "Disk failures" in raftnet/docs/operations.md'
+
+
+def nodes_with(now: ClusterView, name: str) -> dict[str, int]:
+    """Return this statistic of each member for which it is not 0, by the member's address."""
+    members = {status.address for status in now.nodes.values()}
+    return {told.address: told.numbers[name] for told in now.look.statistics.values()
+            if told.numbers.get(name) and told.address in members}
+
+
+def damaged_pages(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
+    """Report each member that has found damaged pages since its start."""
+    stuck, damaged = nodes_with(now, "repair_stuck"), nodes_with(now, "damaged_pages")
+    for address in stuck:
+        yield Finding("repair_stuck", f"{address} cannot repair its damaged pages, because no "
+                      "member that it reaches has a good copy of some messages",
+                      _stuck_advice(now), address=address)
+    for address, count in nodes_with(now, "damaged_pages_found").items():
+        if address not in damaged:
+            yield Finding("repaired", f"{address} has repaired {count:,} damaged page(s) since its "
+                          "start, and nothing was lost", "Check its disk", False, address)
+        elif address not in stuck:
+            yield Finding("repairing", f"{address} is repairing {damaged[address]:,} damaged "
+                          "page(s)", "Keep all members running and keep their data directories. "
+                          "If this persists, check that node's log and free disk space",
+                          address=address)
+
+
+def _stuck_advice(now: ClusterView) -> str:
+    if absent := [member.address for member in now.members if not now.runs(member)]:
+        first = f"Start {', '.join(absent)} {AS_BEFORE}. If that data is gone"
+    else:
+        first = "Check that the nodes can reach each other. If this persists for several minutes"
+    best = max(now.nodes.values(), key=lambda status: (status.applied_index, status.last_index))
+    if best.address not in nodes_with(now, "damaged_pages"):
+        return f"Check the network between this node and {best.address}, which has the data"
+    return (f"{first}, stop all nodes, and restore a new cluster from the data directory of "
+            f"{best.address} with --restore DIR --accept-loss. {_MANUAL}")

@@ -1,0 +1,70 @@
+"""BODIES and BODIES_REPLY, with which a node repairs damaged pages (peers.md, Repair)."""
+
+import struct
+from typing import NamedTuple
+
+from raftnet.errors import MalformedError
+from raftnet.wire import fields
+
+WANTED_MAX = 256
+_BYTES_MAX = 4 << 20                    # of the bodies in one reply
+_REQUEST = struct.Struct(">Q16s")       # tag, cluster id
+_WANTED = struct.Struct(">QQI")         # after the queue's name
+_REPLY = struct.Struct(">QQ")           # tag, applied index
+
+
+class Wanted(NamedTuple):
+    """One message. In a sharded store, a queue may get the same id again from another shard, so
+    the enqueue time and the size must match too."""
+
+    queue: bytes
+    id: int
+    sent_ms: int
+    size: int
+
+
+class Bodies(NamedTuple):
+    """A BODIES_REPLY. A body is empty if the node has no good copy of it."""
+
+    tag: int
+    applied_index: int
+    is_stalled: bool
+    bodies: list[bytes]
+
+
+def encode_bodies(tag: int, cluster_id: bytes, wanted: list[Wanted]) -> bytes:
+    """Return the body of a BODIES frame."""
+    return _REQUEST.pack(tag, cluster_id) + b"".join(
+        fields.encode_name(each.queue) + _WANTED.pack(*each[1:]) for each in wanted)
+
+
+def decode_bodies(body: bytes) -> tuple[int, bytes, list[Wanted]]:
+    """Return the tag, the cluster id and the wanted messages. Raises MalformedError."""
+    (tag, cluster_id), offset = fields.take(_REQUEST, body, 0)
+    wanted: list[Wanted] = []
+    while offset < len(body) and len(wanted) < WANTED_MAX:
+        queue, offset = fields.take_name(body, offset)
+        numbers, offset = fields.take(_WANTED, body, offset)
+        wanted.append(Wanted(queue, *numbers))
+    if offset < len(body) or sum(each.size for each in wanted) > _BYTES_MAX:
+        raise MalformedError(f"BODIES: ask for at most {WANTED_MAX} messages and {_BYTES_MAX} "
+                             "bytes")
+    return tag, cluster_id, wanted
+
+
+def encode_bodies_reply(reply: Bodies) -> bytes:
+    """Return the body of a BODIES_REPLY frame."""
+    return b"".join((_REPLY.pack(*reply[:2]), bytes((reply.is_stalled,)),
+                     *map(fields.encode_counted, reply.bodies)))
+
+
+def decode_bodies_reply(body: bytes) -> Bodies:
+    """Raises MalformedError."""
+    (tag, applied_index), offset = fields.take(_REPLY, body, 0)
+    is_stalled, offset = fields.take_flag(body, offset)
+    bodies: list[bytes] = []
+    while offset < len(body) and len(bodies) < WANTED_MAX:
+        data, offset = fields.take_counted(body, offset)
+        bodies.append(data)
+    fields.check_end(body, offset)
+    return Bodies(tag, applied_index, is_stalled, bodies)

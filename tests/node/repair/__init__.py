@@ -1,0 +1,1 @@
+"""Tests of raftnet/node/repair."""
