@@ -274,9 +274,11 @@ class Snapshots:
         made = SnapshotFile.open(self._state.store.disk, order.name)
         self._made = made.meta
         made.close()
-        is_doubled = not self._is_forked and self._has_backlog
-        self._replace_ms = self._state.now_ms + self._config.retry_ms if is_doubled else None
-        self._dead_forks = 0
+        if self._is_forked or not self._has_backlog:
+            self._replace_ms, self._dead_forks = None, 0
+        else:       # it has copied the backlog; the wait doubles in case forks never work here
+            self._replace_ms = self._state.now_ms + (
+                self._config.retry_ms << max(0, self._dead_forks - _FORKS_MAX))
         self.footprint.made(self._made.size)
         self._state.actions.say("snapshot", "finished the snapshot up to entry %d: %d bytes",
                                 self._made.index, made.file_bytes)
