@@ -1,6 +1,9 @@
 """Damaged pages that no other node has: the start of a sole member, and restores."""
 
+import contextlib
+import itertools
 import json
+import random
 import tempfile
 import unittest
 from pathlib import Path
@@ -30,12 +33,35 @@ class LossCase(DamageCase):
 
 class TestAlone(LossCase):
     def start_damaged(self):
-        disk = self.node.disk
-        self.spoil(self.node, 40)
-        disk.kill()
-        disk.put(SUSPECT_NAME, b"")
-        repair_alone(Store.open(disk, int, len), self.nodes.config, InlinePages(disk), MARK, len)
+        self.repair(self.stop_damaged())
         self.node.start()
+
+    def stop_damaged(self):
+        self.spoil(self.node, 40)
+        self.node.disk.kill()
+        self.node.disk.put(SUSPECT_NAME, b"")
+        return self.node.disk
+
+    def repair(self, disk):
+        if (store := Store.open(disk, int, len)).damaged_pages:
+            repair_alone(store, self.nodes.config, InlinePages(disk), MARK, len)
+
+    def test_a_power_loss_at_any_operation_does_no_harm(self):
+        self.prepare(1)
+        self.execute(commands.encode_dequeue(b"q", 50),
+                     commands.encode_enqueue(b"q", newer := [b"n" * 5_000] * 9))
+        stopped, chosen = self.stop_damaged(), random.Random(1)
+        self.bodies[:50] = newer
+        for operation in itertools.count(1):
+            disk = stopped.crash(max)
+            disk.fail_at(operation, dies=True)
+            with contextlib.suppress(StorageError):
+                self.repair(disk)
+            self.repair(after := disk.crash(chosen.randint))
+            self.assert_holds_backlog(rebuild(after, self.nodes.config).machine)
+            if not disk.failures:
+                break
+        self.assertGreater(operation, 30)
 
     def test_consumed_messages_cost_nothing(self):
         self.prepare(1)
