@@ -29,10 +29,9 @@ class TestSeries(unittest.TestCase):
         self.cluster = self.enterContext(LocalCluster(3, hosts=self.hosts, ask_inside=True))
         self.cluster.start(LIMIT_S)
 
-    def cut_off(self, node):
-        """The client still reaches the node."""
+    def cut_off(self, node, from_client=False):
         host = self.hosts[self.cluster.nodes.index(node)]
-        for other in self.hosts:
+        for other in self.network.hosts if from_client else self.hosts:
             if other is not host:
                 self.network.cut(host, other)
 
@@ -65,7 +64,7 @@ class TestSeries(unittest.TestCase):
                     node = chosen.choice([self.cluster.leader(LIMIT_S)] * 3 + self.cluster.nodes)
                     self.network.heal()
                     time.sleep(chosen.choice((0, 0.1, 0.5, 1)))
-                    self.cut_off(node)
+                    self.cut_off(node, from_client=chosen.random() < 0.5)
                     time.sleep(chosen.uniform(1, 10))
             finally:
                 stop.set()
