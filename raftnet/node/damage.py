@@ -19,8 +19,8 @@ class Damage:
 
     @property
     def note(self) -> str:
-        """A line for the node's status, or ""."""
+        """A line for the node's status during a repair."""
         if self.is_stuck:
             return ("no reachable member has a good copy of some damaged messages: start all "
                     "members, and run `raftnet why`")
-        return f"repairing {len(self.pages)} damaged page(s)" if self.pages else ""
+        return f"repairing {len(self.pages)} damaged page(s)"

@@ -108,7 +108,8 @@ class Replica:
         self.state.actions.say("connect", "connected to %s, RTT %d ms", address, rtt_ms)
         self.lifecycle.connected(address)
         self.memory.connected(address)
-        self.repair.fetcher.connected(address)
+        if self.state.is_stalled:
+            self.repair.fetcher.connected(address)
         if raft is not None:
             raft.observe_rtt(hello.node_id, rtt_ms)
             raft.peer_connected(hello.node_id)
@@ -161,7 +162,7 @@ class Replica:
             self.memory.told(address, body)
             return
         self.state.due_ms = 0
-        if self.repair.fetcher.answered(address, kind, body):
+        if self.state.damage.found and self.repair.fetcher.answered(address, kind, body):
             return
         if kind == Kind.ERROR:
             code, _, text = requests.decode_error(body)

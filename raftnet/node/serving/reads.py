@@ -424,7 +424,7 @@ class Reads:
                     f"{', '.join(self._healing_contacts())}{f' and {more} more' * (more > 0)}")
         if raft is None:
             return state.why_not_serving()[1]
-        notes = []
+        notes = [state.damage.note] if state.damage.pages else []
         if self._snapshots.replay.failure:
             notes.append(self._snapshots.replay.failure)
         if self._snapshots.making:
@@ -434,7 +434,7 @@ class Reads:
             doing = "verifying" if incoming.written else "receiving"
             notes.append(f"{doing} a snapshot up to entry {incoming.identity.index}")
         notes += [note for note in (state.memory_note, state.disk_note, state.limits_note,
-                                    state.mover_note, state.damage.note) if note]
+                                    state.mover_note) if note]
         return "; ".join(notes)
 
     def _member_status(self, member: Member) -> MemberStatus:
