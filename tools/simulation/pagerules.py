@@ -83,8 +83,9 @@ class PageRules:
 
 
 def page_file_names(disk: SimulatedDisk) -> dict[int, str]:
-    """Return the lasting or provisional name of each page file, by its number."""
-    return {number: name for name in disk.list()
+    """Return the lasting or provisional name of each page file, by its number. The lasting name
+    wins, because a failed creation can leave an empty provisional file until the next start."""
+    return {number: name for name in sorted(disk.list(), key=file_number)
             if (number := file_number(name.removeprefix(MADE_PREFIX)))}
 
 
