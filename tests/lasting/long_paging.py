@@ -77,8 +77,10 @@ class TestDamagedPages(PagedCase):
 
     def peek_locally(self, queue, node):
         """A read changes nothing, so the node repairs the page without a restart."""
+        earlier = len(node.log_text())      # the node may have had a repair before, as the leader
         self.assertRaisesRegex(RefusedError, "is repairing", queue.peek, 10, local=node.address)
-        wait_until(lambda: "nothing was lost" in node.log_text(), LIMIT_S, "it is repaired")
+        wait_until(lambda: "nothing was lost" in node.log_text()[earlier:], LIMIT_S,
+                   "it is repaired")
         return []
 
 
