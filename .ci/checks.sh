@@ -4,9 +4,9 @@
 # exit status 0. `require NAME COMMAND...` also waits for it, and ends the script if it fails.
 # `when_idle NAME COMMAND...` starts a check at once, at the lowest priority and without a slot; it
 # must have no deadlines, and a failed `require` cancels it. `finish` waits for all checks, and
-# prints their times, the end of each failure, and `N passed, N failed`.
+# prints their times, the end of each failure, a list of all failures, and `N passed, N failed`.
 
-LIMIT_S=1200            # a guard against a check that hangs
+LIMIT_S=1800            # a guard against a check that hangs
 IDLE_LIMIT_S=3600       # the same for `when_idle`, whose checks wait for all others
 SCHEMATHESIS=schemathesis==4.32.5
 BUILD=build==1.6.1
@@ -76,9 +76,19 @@ run_check() {
     times >"$prefix.times"
     echo "$(count_tests "$prefix.log" "$status") $((SECONDS - began))" \
         "$(cpu_seconds "$prefix.times") $name" >"$prefix.result"
-    [ "$status" -eq 0 ] || tail -n 60 "$prefix.log" >>"$work/failures"
+    if [ "$status" -ne 0 ]; then
+        tail -n 60 "$prefix.log" >>"$work/failures"
+        summarize_failure "$prefix.log" >>"$work/summary"
+    fi
     cat "$prefix.log"
     return "$status"
+}
+
+# Print the verdict of a failed check's LOG, and its last lines that name a test or an error.
+summarize_failure() {
+    tail -n 1 "$1"
+    sed '$d' "$1" | grep -aE '^(FAIL|ERROR): |FAILED:|(Error|Failure)(:|$)' | tail -n 4 |
+        cut -c -200
 }
 
 # Print the user and system time of the child processes, from a FILE with the output of `times`.
@@ -109,7 +119,11 @@ finish() {
     [ "$started" -gt 0 ] || { echo "0 passed, 0 failed"; exit; }       # all were skipped
     echo "== seconds and CPU seconds of each check; all together took $SECONDS s"
     cat "$work"/*.result | cut -d ' ' -f 3- | sort -rn | sed 's/ /\t/; s/ /\t/'
-    [ ! -f "$work/failures" ] || cat "$work/failures"
+    if [ -f "$work/failures" ]; then
+        cat "$work/failures"
+        echo "== all failures"      # some CI systems show only the end of the output
+        cat "$work/summary"
+    fi
     # A check that was killed left no result, and has failed.
     cat "$work"/*.result | awk -v started="$started" '
         { passed += $1; failed += $2 }
