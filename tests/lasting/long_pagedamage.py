@@ -18,6 +18,7 @@ from raftnet.client.admin import shards
 from raftnet.errors import RaftnetError
 from tests.lasting.pagednodes import (
     BATCH,
+    LAST_PAGED,
     LIMIT_S,
     PagedCase,
     bodies,
@@ -27,6 +28,7 @@ from tests.lasting.pagednodes import (
     refers_to,
     truncate,
     wait_paged,
+    wait_saved,
 )
 from tests.support import forks
 from tests.support.secretfiles import secret_file
@@ -57,8 +59,7 @@ class DamageCase(PagedCase):
         self.page("jobs", leader)
         self.cluster.wait_settled(LIMIT_S)
         for node in self.nodes:
-            wait_paged(node, *bodies("jobs", COUNT - 300, COUNT - 299))
-            self.client.snapshot(node.address)
+            wait_saved(self.client, node, "jobs", LAST_PAGED)
         return self.nodes
 
     def secured(self, count, *arguments):
@@ -228,8 +229,7 @@ class TestSingleNode(DamageCase):
         queue = self.client.queue("work")
         ids = [queue.submit(body, group=f"g{min(number, 3)}", delay_s=3600 * (number == 2)).id
                for number, body in enumerate(bodies("work", 0, 70))]
-        wait_paged(node, *bodies("work", 40, 41))
-        self.client.snapshot()
+        wait_saved(self.client, node, "work", 40)
         queue.lease("1h", 2)[0].reject("bad")
         self.stop_damaged(node, 1, "work")
         lost = self.accept_loss(node)

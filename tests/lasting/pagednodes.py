@@ -17,6 +17,7 @@ from tools.processes import LocalCluster, check_digests, wait_until
 LIMIT_S = 120.0
 BODY_BYTES, PAGE_BODIES = 512, 256
 BATCH = 3_000       # 1.5 MiB, so a node checks its budget and starts a write after each batch
+LAST_PAGED = 2 * BATCH - PAGE_BODIES - 1        # a body in the last full page of two batches
 
 
 def bodies(name, start, stop):
@@ -58,6 +59,21 @@ def refers_to(node, path, offset):
                for place in page_table(node))
 
 
+def wait_saved(client, node, name, number):
+    """Wait until the node has a snapshot that refers to the page of this body. A page is in its
+    file before the writing thread has recorded its place, and a snapshot in between copies it."""
+    place = wait_paged(node, *bodies(name, number, number + 1))
+
+    def is_saved():
+        client.snapshot(node.address)
+        if refers_to(node, *place):
+            return True
+        client.execute([{"delete": name}])      # the next snapshot needs a new entry in this shard
+        return False
+
+    wait_until(is_saved, LIMIT_S, f"the snapshot of {node.address} refers to the page")
+
+
 def flip(path, offset):
     with open(path, "r+b") as file:
         file.seek(offset + BODY_BYTES // 2)
@@ -92,14 +108,13 @@ class PagedCase(unittest.TestCase):
         self.enqueue(name, 0, BATCH)
         place = wait_paged(node, *bodies(name, 0, 1))
         self.enqueue(name, BATCH, 2 * BATCH)
-        last = 2 * BATCH - PAGE_BODIES - 1      # in the last full page, so no write follows
-        wait_paged(node, *bodies(name, last, last + 1))
+        wait_paged(node, *bodies(name, LAST_PAGED, LAST_PAGED + 1))     # so no write follows
         return place
 
     def save(self, name, node):
-        """Like `page`, and have the node take a snapshot that refers to that place."""
+        """Like `page`, and have the node take a snapshot that refers to all full pages."""
         place = self.page(name, node)
-        self.client.snapshot(node.address)
+        wait_saved(self.client, node, name, LAST_PAGED)
         self.assertTrue(refers_to(node, *place))
         return place
 

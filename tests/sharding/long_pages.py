@@ -13,7 +13,7 @@ from tests.lasting.pagednodes import (
     bodies,
     find_paged,
     page_table,
-    wait_paged,
+    wait_saved,
 )
 from tools.processes import wait_until
 
@@ -29,10 +29,8 @@ class MoveTest(PagedCase):
         self.assertEqual(shards.move(self.client, [b"jobs"], 2), [])
         self.assertEqual(shards.where(self.client, [b"jobs"]), [2])
 
-        body, = bodies("jobs", 2 * BATCH - 500, 2 * BATCH - 499)
-        wait_paged(target, body)
-        for node in (source, target):
-            self.client.snapshot(node.address)
+        wait_saved(self.client, target, "jobs", 2 * BATCH - 500)
+        self.client.snapshot(source.address)
         self.assertTrue(page_table(target))
         for node in (source, target):
             node.kill()

@@ -15,7 +15,7 @@ from raftnet.node.snapshots.restore import restore
 from raftnet.storage.damage import set_aside
 from raftnet.storage.disk import Disk
 from tests.lasting.measures import files_of
-from tests.lasting.pagednodes import BATCH, LIMIT_S, bodies, flip, wait_paged
+from tests.lasting.pagednodes import BATCH, LIMIT_S, bodies, flip, wait_saved
 from tools import decode
 from tools.decoding.statetext import snapshot_lines
 from tools.processes import LocalCluster
@@ -49,7 +49,7 @@ class PagedDirectory(unittest.TestCase):
             for first in range(0, COUNT, BATCH):
                 client.queue("jobs").enqueue_batch(bodies("jobs", first, first + BATCH),
                                                    ttl_s=86_400 if first == PAGED else 0)
-            wait_paged(node, *bodies("jobs", COUNT - 1_000, COUNT - 999))
+            wait_saved(client, node, "jobs", COUNT - 1_000)
             cls.held = client.backup(str(cls.backup))
             client.queue("jobs").dequeue_many(PAGED + 1)
             cls.status = node.wait_ready(LIMIT_S)
