@@ -36,7 +36,7 @@ def suspend(store: Checkpoints, inbox: Inbox, waits: dict[str, Pending]) -> None
 
 def succeed(store: Checkpoints, inbox: Inbox, operations: list[Operation]) -> list[Any]:
     """Run the transaction with the acknowledgement, and delete the job's keys in it. If they are
-    unknown or too many, the pool deletes them later (client/workers/sweeping.py)."""
+    unknown or too many, the pool deletes them later (client/workers/pool/sweeping.py)."""
     for _ in range(_TRIES if store.is_used else 0):
         events = inbox.deletes() if inbox.is_used else []
         if len(together := [*operations, *store.deletes(), *events]) > _OPERATIONS_MAX:

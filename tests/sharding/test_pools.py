@@ -9,9 +9,9 @@ from unittest import mock
 
 from raftnet.client import AsyncClient, Client, ErrorCode, RefusedError
 from raftnet.client.calls import consuming, leases
-from raftnet.client.workers import intake, settling, stalls
-from raftnet.client.workers.cluster import Cluster
-from raftnet.client.workers.combined import Combined
+from raftnet.client.workers.pool import intake, settling, stalls
+from raftnet.client.workers.pool.cluster import Cluster
+from raftnet.client.workers.pool.combined import Combined
 from raftnet.wire.queuecommands import Setting
 from tests.sharding.stores import WAIT_S, StoreCase, store_of
 from tests.support import forks

@@ -9,7 +9,8 @@ import unittest
 from unittest import mock
 
 from raftnet.client import Client, ErrorCode, MalformedError
-from raftnet.client.workers import forwarding, process
+from raftnet.client.workers import forwarding
+from raftnet.client.workers.pool import process
 from raftnet.security.secret import read_secret
 from tests.client import faketls
 from tests.client.fakenode import FakeCluster, Refuse

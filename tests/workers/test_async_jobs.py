@@ -4,7 +4,7 @@ import sys
 import unittest
 from unittest import mock
 
-from raftnet.client.workers import process
+from raftnet.client.workers.pool import process
 from tests.thorough import only_thorough
 from tests.workers.pools import LIMIT_S, PoolCase
 

@@ -5,9 +5,9 @@ import unittest
 from unittest import mock
 
 from raftnet.client.values.endings import ACK, Ending
-from raftnet.client.workers import gathering
-from raftnet.client.workers.process import Job
-from raftnet.client.workers.settling import Settling
+from raftnet.client.workers.pool import gathering
+from raftnet.client.workers.pool.process import Job
+from raftnet.client.workers.pool.settling import Settling
 from tests.workers import test_replacing
 
 HOUR_S = 3_600.0

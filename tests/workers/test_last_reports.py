@@ -8,7 +8,7 @@ import unittest
 from raftnet.client import LeasedMessage
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.workers.channel import Program, Startup
-from raftnet.client.workers.process import WorkerProcess
+from raftnet.client.workers.pool.process import WorkerProcess
 from tools.processes import wait_until
 
 

@@ -14,8 +14,8 @@ from unittest import mock
 
 from raftnet.client import ErrorCode, MalformedError, RefusedError
 from raftnet.client.calls import leases
-from raftnet.client.workers import log
-from raftnet.client.workers.cluster import Cluster
+from raftnet.client.workers.pool import log
+from raftnet.client.workers.pool.cluster import Cluster
 from tests.client.fakenode import SILENT_AFTER, SILENT_BEFORE, Refuse
 from tests.workers import jobs
 from tests.workers.pools import LIMIT_S, PoolCase

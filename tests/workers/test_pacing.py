@@ -7,9 +7,9 @@ from unittest import mock
 
 from raftnet.client.values.endings import ACK, Ending
 from raftnet.client.values.results import JobResult
-from raftnet.client.workers import pacing, settling
-from raftnet.client.workers.process import Job
-from raftnet.client.workers.settling import Settling
+from raftnet.client.workers.pool import pacing, settling
+from raftnet.client.workers.pool.process import Job
+from raftnet.client.workers.pool.settling import Settling
 from tests.workers import test_replacing
 from tests.workers.pools import LIMIT_S, PoolCase
 

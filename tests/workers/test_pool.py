@@ -13,7 +13,8 @@ from collections.abc import Callable
 from unittest import mock
 
 from raftnet.client import Client, Description, MalformedError
-from raftnet.client.workers import functions, orphans
+from raftnet.client.workers import functions
+from raftnet.client.workers.pool import orphans
 from raftnet.wire.operations import Operation
 from tests.cli.commandlines import ROOT, CommandLineCase
 from tests.client.clustertime import ClusterTime

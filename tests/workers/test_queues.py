@@ -3,7 +3,7 @@
 import unittest
 from unittest import mock
 
-from raftnet.client.workers import intake, supervisor
+from raftnet.client.workers.pool import intake, supervisor
 from tests.workers import jobs
 from tests.workers.pools import LIMIT_S, PoolCase
 

@@ -10,7 +10,7 @@ from unittest import mock
 
 from raftnet.client import MalformedError, NoAnswerError
 from raftnet.client.workers import pool
-from raftnet.client.workers.cluster import Cluster
+from raftnet.client.workers.pool.cluster import Cluster
 from tests.cli.commandlines import ROOT
 from tests.workers.pools import LIMIT_S, ProgramCase
 

@@ -8,10 +8,10 @@ from raftnet.client import ErrorCode
 from raftnet.client.calls import leases
 from raftnet.client.values.endings import ACK
 from raftnet.client.values.results import JobResult
-from raftnet.client.workers.cluster import Cluster
-from raftnet.client.workers.intake import Intake
-from raftnet.client.workers.process import Job
-from raftnet.client.workers.settling import Settling
+from raftnet.client.workers.pool.cluster import Cluster
+from raftnet.client.workers.pool.intake import Intake
+from raftnet.client.workers.pool.process import Job
+from raftnet.client.workers.pool.settling import Settling
 from raftnet.wire.queueresults import Outcome
 from tests.client.fakenode import SILENT_AFTER, SILENT_BEFORE, Refuse
 from tests.thorough import only_thorough

@@ -11,8 +11,7 @@ from unittest import mock
 from raftnet.client import Client, ErrorCode, NoAnswerError, RefusedError
 from raftnet.client.values import tracebacks as values
 from raftnet.client.values.endings import Ending
-from raftnet.client.workers import tracebacks
-from raftnet.client.workers.pool import WorkerPool
+from raftnet.client.workers.pool import WorkerPool, tracebacks
 from raftnet.wire.frames import Kind
 from raftnet.wire.slots import slot_of
 from tests.cli.commandlines import CommandLineCase

@@ -13,8 +13,8 @@ from typing import NamedTuple
 
 from raftnet.client.client import Client
 from raftnet.client.values.endings import reason_of
-from raftnet.client.workers import isolation
 from raftnet.client.workers.functions import unpack
+from raftnet.client.workers.worker import isolation
 
 
 class Result(NamedTuple):

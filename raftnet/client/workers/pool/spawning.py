@@ -13,7 +13,8 @@ import socket
 import subprocess
 import sys
 from multiprocessing.spawn import get_executable
-from pathlib import Path
+
+from raftnet.client.workers.sessions import session_members
 
 _IMPORT = "from raftnet.client.workers import worker; "
 _FROM_STDIN = ("import pickle, sys; sys.path[:] = pickle.load(sys.stdin.buffer); "
@@ -98,17 +99,6 @@ def supervise(process: Spawned) -> None:
             for pid in found:
                 with contextlib.suppress(OSError):
                     os.kill(pid, signal.SIGKILL)
-
-
-def session_members(session: int) -> set[int]:
-    """Return the live processes of a session. Only Linux can list them; elsewhere it is empty."""
-    found = set()
-    for path in Path("/proc").glob("[0-9]*") if sys.platform == "linux" else ():
-        with contextlib.suppress(OSError):      # it has ended meanwhile
-            if os.getsid(int(path.name)) == session and (
-                    (path / "stat").read_bytes().rpartition(b") ")[2][:1] != b"Z"):
-                found.add(int(path.name))
-    return found
 
 
 def kill_group(process: Spawned) -> None:

@@ -10,7 +10,7 @@ An unsharded pool has no stalled queues.
 """
 
 from raftnet.client.core.nodes import Nodes
-from raftnet.client.workers.cluster import Cluster
+from raftnet.client.workers.pool.cluster import Cluster
 
 CHECK_S = 0.25
 _UNSHARDED_S = 2.0          # the cluster may become a shard

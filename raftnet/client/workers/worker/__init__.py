@@ -1,6 +1,6 @@
 """The main function of a worker process: loads the user's function, and calls it for each message.
 
-spawning.py starts it. A plain function runs in the main thread, one job at a time.
+pool/spawning.py starts it. A plain function runs in the main thread, one job at a time.
 """
 
 import contextlib
@@ -23,7 +23,7 @@ from raftnet.client.values.endings import (
 )
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.values.results import JobResult
-from raftnet.client.workers import deploying, forwarding, functions, isolation
+from raftnet.client.workers import forwarding, functions
 from raftnet.client.workers.application import Application
 from raftnet.client.workers.channel import (
     EXITED,
@@ -39,11 +39,12 @@ from raftnet.client.workers.channel import (
 )
 from raftnet.client.workers.functions import Function
 from raftnet.client.workers.reloading import report_imports
+from raftnet.client.workers.worker import deploying, isolation
 from raftnet.errors import MalformedError
 from raftnet.wire.queueresults import Outcome
 
 if TYPE_CHECKING:
-    from raftnet.client.workers.asyncjobs import AsyncJobs
+    from raftnet.client.workers.worker.asyncjobs import AsyncJobs
 
 _NAME_MAX = 100             # characters of a task's name in the log
 _SPARE_THREADS = 32         # asyncio's default executor has at most so many
@@ -173,7 +174,9 @@ class _Worker:
 
     def _on_loop(self) -> "AsyncJobs":
         if self._async_jobs is None:
-            from raftnet.client.workers.asyncjobs import AsyncJobs  # slow to load
+            from raftnet.client.workers.worker.asyncjobs import (
+                AsyncJobs,  # slow to load
+            )
             threads = None if self._app is None else self._startup.concurrency + _SPARE_THREADS
             self._async_jobs = AsyncJobs(self._channel, self._startup.time_limit_s, threads,
                                          self._report_start, self._finish)

@@ -16,12 +16,12 @@ from raftnet.client.values.checks import (
 )
 from raftnet.client.values.times import FORMS, Time, to_seconds
 from raftnet.client.workers.channel import Program
-from raftnet.client.workers.cluster import Cluster
 from raftnet.client.workers.functions import Function, describe_program, pack
-from raftnet.client.workers.log import PoolLog
+from raftnet.client.workers.pool.cluster import Cluster
+from raftnet.client.workers.pool.log import PoolLog
+from raftnet.client.workers.pool.supervisor import Options, Supervisor
 from raftnet.client.workers.reloading import POLL_S, Sources
 from raftnet.client.workers.signals import Signals
-from raftnet.client.workers.supervisor import Options, Supervisor
 from raftnet.errors import MalformedError, NoAnswerError, RaftnetError
 
 PROCESSES_MAX = 1_000

@@ -17,8 +17,8 @@ from raftnet.client.calls.steps import Command, Operation, Request, follow
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.values.checks import queue_name
-from raftnet.client.workers.combined import Combined
-from raftnet.client.workers.log import PoolLog
+from raftnet.client.workers.pool.combined import Combined
+from raftnet.client.workers.pool.log import PoolLog
 from raftnet.errors import ErrorCode, NoAnswerError, RefusedError
 from raftnet.wire.slots import slot_of
 

@@ -11,7 +11,7 @@ from raftnet.client.calls.retrying import PAUSE_S_MAX, PAUSE_S_MIN, is_transient
 from raftnet.client.core.logs import NAME
 from raftnet.client.workers.application import Application
 from raftnet.client.workers.channel import Channel, Deployed
-from raftnet.client.workers.isolation import start_thread
+from raftnet.client.workers.worker.isolation import start_thread
 from raftnet.errors import NoAnswerError, RaftnetError, RefusedError
 
 

@@ -21,14 +21,14 @@ from raftnet.client.values.checks import queue_name
 from raftnet.client.values.endings import ACK, Ending
 from raftnet.client.values.results import JobResult
 from raftnet.client.values.statuses import check_status, is_too_old
-from raftnet.client.workers.cluster import Cluster
-from raftnet.client.workers.combined import Combined
-from raftnet.client.workers.gathering import Gathering
-from raftnet.client.workers.intake import Intake, Replacement, Spawn
-from raftnet.client.workers.log import PoolLog
-from raftnet.client.workers.pacing import Pacing
-from raftnet.client.workers.process import Job
-from raftnet.client.workers.sweeping import Sweeping
+from raftnet.client.workers.pool.cluster import Cluster
+from raftnet.client.workers.pool.combined import Combined
+from raftnet.client.workers.pool.gathering import Gathering
+from raftnet.client.workers.pool.intake import Intake, Replacement, Spawn
+from raftnet.client.workers.pool.log import PoolLog
+from raftnet.client.workers.pool.pacing import Pacing
+from raftnet.client.workers.pool.process import Job
+from raftnet.client.workers.pool.sweeping import Sweeping
 from raftnet.config import MachineConfig
 from raftnet.errors import ErrorCode, RaftnetError, RefusedError
 from raftnet.wire.queuecommands import Setting

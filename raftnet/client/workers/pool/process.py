@@ -18,8 +18,9 @@ from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.values.endings import ACK, Ending
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.values.results import JobResult
-from raftnet.client.workers import channel, spawning
+from raftnet.client.workers import channel
 from raftnet.client.workers.channel import TIME_LIMIT, Startup
+from raftnet.client.workers.pool import spawning
 from raftnet.errors import MalformedError, RaftnetError
 from raftnet.wire.queueresults import Outcome
 

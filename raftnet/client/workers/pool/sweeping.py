@@ -11,7 +11,7 @@ import functools
 
 from raftnet.client.calls.workflows import remove_leftovers
 from raftnet.client.values.receipts import LeasedMessage
-from raftnet.client.workers.cluster import Cluster
+from raftnet.client.workers.pool.cluster import Cluster
 from raftnet.errors import RaftnetError
 
 INTERVAL_S = 0.5

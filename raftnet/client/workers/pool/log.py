@@ -21,7 +21,7 @@ from raftnet.client.core.clocks import clock
 from raftnet.client.core.logs import NAME
 from raftnet.client.workers import forwarding
 from raftnet.client.workers.channel import Logged
-from raftnet.client.workers.process import Job
+from raftnet.client.workers.pool.process import Job
 from raftnet.wire.queueresults import Outcome
 
 _WAITING_MAX = 10_000       # units: a line is one, and one more for each _UNIT characters

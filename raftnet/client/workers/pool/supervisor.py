@@ -20,20 +20,20 @@ from raftnet.client.values.checks import queue_name
 from raftnet.client.values.endings import Ending
 from raftnet.client.workers import channel, forwarding
 from raftnet.client.workers.channel import Deployed, Described, Program, Startup
-from raftnet.client.workers.cluster import Cluster
-from raftnet.client.workers.gathering import Gathering
-from raftnet.client.workers.intake import Intake
-from raftnet.client.workers.log import PoolLog
-from raftnet.client.workers.orphans import Orphans
-from raftnet.client.workers.pacing import Pacing
-from raftnet.client.workers.process import (
+from raftnet.client.workers.pool.cluster import Cluster
+from raftnet.client.workers.pool.gathering import Gathering
+from raftnet.client.workers.pool.intake import Intake
+from raftnet.client.workers.pool.log import PoolLog
+from raftnet.client.workers.pool.orphans import Orphans
+from raftnet.client.workers.pool.pacing import Pacing
+from raftnet.client.workers.pool.process import (
     Job,
     WorkerDiedError,
     WorkerKilledError,
     WorkerProcess,
 )
-from raftnet.client.workers.settling import Settling
-from raftnet.client.workers.tracebacks import Tracebacks
+from raftnet.client.workers.pool.settling import Settling
+from raftnet.client.workers.pool.tracebacks import Tracebacks
 from raftnet.errors import ErrorCode, MalformedError, RaftnetError, RefusedError
 
 _TICK_S = 1.0

@@ -33,9 +33,9 @@ from raftnet.client.calls.queues import describe
 from raftnet.client.values.checks import milliseconds, queue_name
 from raftnet.client.values.receipts import LeasedMessage, default_consumer, read_leased
 from raftnet.client.values.statuses import is_too_old
-from raftnet.client.workers.cluster import Cluster
-from raftnet.client.workers.combined import Result
-from raftnet.client.workers.stalls import Stalls
+from raftnet.client.workers.pool.cluster import Cluster
+from raftnet.client.workers.pool.combined import Result
+from raftnet.client.workers.pool.stalls import Stalls
 from raftnet.config import MachineConfig
 from raftnet.errors import RaftnetError, RefusedError
 from raftnet.wire.commands import Status
