@@ -14,6 +14,9 @@ from raftnet.client.core.endpoint import SecretFiles
 from raftnet.client.values.checks import milliseconds, queue_name
 from raftnet.client.values.times import Time
 from raftnet.client.workers.application import Application
+from raftnet.client.workers.attempts import (
+    Policy,
+)
 from raftnet.tasks.calls import (
     Call,
     Operation,
@@ -122,7 +125,7 @@ class App(Application):
         if time_limit is not None and not milliseconds(time_limit, "time_limit"):
             raise MalformedError("time_limit must be a time above 0, or None for the pool's limit")
         definition = Definition(
-            function, Signature(function, name), _is_async(function), retries,
+            function, Signature(function, name), _is_async(function), Policy(retries),
             time_limit and milliseconds(time_limit, "time_limit") / 1000)
         task: BaseTask[..., Any] = (AsyncTask if definition.is_async else Task)(
             self, function, name, definition.signature,

@@ -24,8 +24,14 @@ from django.db import connections
 
 from raftnet.client import JobError, LeasedMessage, Outcome
 from raftnet.client.values.checks import milliseconds
-from raftnet.client.values.endings import TASK_CALLERS, ending_after, is_request
+from raftnet.client.values.endings import TASK_CALLERS, is_request
+from raftnet.client.values.receipts import settle
 from raftnet.client.values.storedsteps import KEPT_S
+from raftnet.client.workers.attempts import (
+    Cause,
+    Policy,
+    ending_of,
+)
 from raftnet.errors import MalformedError, RefusedError
 from raftnet.tasks import values
 from raftnet.tasks.app import App
@@ -246,18 +252,17 @@ class _Delivery:
 
     def _fail(self, error: BaseException) -> None:
         message = self._message
-        verb, delay_s, reason = ending_after(error, with_place=True)
-        if verb == "release" or message.settled or not self._record["attempt"]:
+        ending = ending_of(Cause.UNABLE if self._task is None else Cause.RAISED, error,
+                           Policy(self._backend.retries), message.deliveries)
+        if ending.verb == "release" or message.settled or not self._record["attempt"]:
             return
-        is_last = verb == "reject" or (self._task is not None and not is_request(error)
-                                       and message.deliveries > self._backend.retries)
+        is_last = ending.verb == "reject"
         _note_error(self._record, error)
         self._record["ended"] = app.connection.now()
         with contextlib.suppress(RefusedError):     # it is too large, or the lease is lost
             message.client.execute([self._put(self._backend.keep_s if is_last else KEPT_S)],
                                    when=[{"leased": message}])
-        outcome = message.reject(reason) if is_last else message.nack(delay_s, reason)
-        if outcome == Outcome.DEAD_LETTERED and self._task is not None:
+        if settle(message, ending) == Outcome.DEAD_LETTERED and self._task is not None:
             self._send(signals.task_finished, Status.FAILED)
 
     def _put(self, ttl_s: float) -> Operation:

@@ -1,4 +1,4 @@
-"""Run: one delivery of a task's message. It calls the function, and decides how the job ends.
+"""Run: one delivery of a task's message. It calls the function, and ends the job.
 
 A job without steps, follow-ups or a parent leaves its message to the pool, which acknowledges many
 at once. Any other job settles its message itself, in one transaction with all that depends on it.
@@ -16,8 +16,16 @@ from types import CoroutineType
 from typing import TYPE_CHECKING, Any, ClassVar, NoReturn
 
 from raftnet.client import LeasedMessage, Outcome, RaftnetError
-from raftnet.client.values.endings import ending_after, is_request
+from raftnet.client.values.endings import is_request
+from raftnet.client.values.receipts import settle
 from raftnet.client.values.results import as_json
+from raftnet.client.workers.attempts import (
+    DEFAULT_POLICY,
+    Cause,
+    Policy,
+    ending_of,
+    is_clean_exit,
+)
 from raftnet.tasks import children, notes, settling, tracing, wrappers
 from raftnet.tasks.calls import Operation, merged
 from raftnet.tasks.checkpoints import Checkpoints, Leaving, TaskError
@@ -50,7 +58,7 @@ class Definition:
     function: Callable[..., Any]
     signature: Signature
     is_async: bool
-    retries: int | None = None
+    policy: Policy = DEFAULT_POLICY
     time_limit_s: float | None = None
 
 
@@ -246,21 +254,20 @@ class Run:
     def _fail(self, error: BaseException) -> None:
         """Make the job a dead letter after its last retry, and wake the parent of a dead child. In
         all other cases, and if a request fails here, the pool settles the message."""
-        message, retries = self.message, self.task.retries
-        if message.settled or isinstance(error, SystemExit) and error.code in (0, None):
+        message = self.message
+        if message.settled or is_clean_exit(error):
             return
         if self._commits is not None:
             self._commits.finish()      # the job keeps its own reason, and a retry finds the entry
         settling.prepare_retry(self.store, self.inbox)
-        verb, delay_s, reason = ending_after(error, with_place=True)
-        is_last = (verb == "nack" and retries is not None and message.deliveries > retries
-                   and not is_request(error) and error is not self.store.failure
-                   and not wrappers.is_refused_call(self.task.function, error))
-        if verb == "release" or not (is_last or self._parent):
+        unable = error is self.store.failure or wrappers.is_refused_call(self.task.function, error)
+        ending = ending_of(Cause.UNABLE if unable else Cause.RAISED, error, self.task.policy,
+                           message.deliveries)
+        is_last = ending.verb == "reject" and not is_request(error)
+        if ending.verb == "release" or not (is_last or self._parent):
             return
         with contextlib.suppress(RaftnetError):
-            outcome = (message.reject(reason) if is_last or verb == "reject"
-                       else message.nack(delay_s, reason))
+            outcome = settle(message, ending)
             if self._parent and outcome == Outcome.DEAD_LETTERED:
                 children.wake(message, message.client.execute(children.take_request(message))[0])
 

@@ -12,9 +12,15 @@ from typing import Any, TypeVar
 
 from raftnet.client import Client, LeasedMessage, Listed
 from raftnet.client.values.checks import milliseconds
-from raftnet.client.values.endings import ACK, Ending, ending_after, is_request
+from raftnet.client.values.endings import ACK, is_request
+from raftnet.client.values.receipts import settle
 from raftnet.client.values.times import Time
 from raftnet.client.workers.application import Application
+from raftnet.client.workers.attempts import (
+    Cause,
+    ending_of,
+    is_clean_exit,
+)
 from raftnet.tasks.calls import Call, read_body
 from raftnet.tasks.checkpoints import TaskError
 from raftnet.tasks.connection import Connection
@@ -108,25 +114,15 @@ class TestCluster(Connection):
             if inspect.iscoroutine(value):
                 value = self._loop.run(value, context=contextvars.copy_context())
         except (Exception, SystemExit) as error:
-            is_success = isinstance(error, SystemExit) and error.code in (0, None)
-            ending = ending_after(None if is_success else error, with_place=True)
+            ending = ending_of(Cause.RETURNED if is_clean_exit(error) else Cause.RAISED, error)
             if not message.settled:
-                _settle(message, ending)
+                settle(message, ending)
             if raises and ending != ACK and (isinstance(error, TaskError) or not is_request(error)):
                 raise
         else:
             if not message.settled:
                 message.ack(value)
         self._memory.sweep(message)
-
-
-def _settle(message: LeasedMessage, ending: Ending) -> None:
-    if ending == ACK:
-        message.ack()
-    elif ending.verb == "reject":
-        message.reject(ending.reason)
-    else:
-        message.nack(ending.delay_s, ending.reason)
 
 
 def _calls(messages: list[Listed]) -> list[Call[Any]]:

@@ -362,3 +362,8 @@ def default_consumer() -> str:
 def is_acknowledged(message: LeasedMessage) -> bool:
     """Return whether this object has seen its acknowledgement succeed."""
     return message._ending == Ending("ack") and not message.lost
+
+
+def settle(message: LeasedMessage, ending: Ending) -> Outcome:
+    """Send any Ending with the message's own client."""
+    return message.ack() if ending.verb == "ack" else message._send(ending)[0]
