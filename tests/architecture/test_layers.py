@@ -125,6 +125,8 @@ FLOORS = {
     "raftnet.client.base": _CALLS,
     "raftnet.client.blocking": _BLOCKING,
     "raftnet.client.admin": {"raftnet.client.admin", "raftnet.storage.syncing"} | _BLOCKING,
+    "raftnet.client.workers.core": {"raftnet.client.workers.core",
+                                    "raftnet.client.workers.attempts"} | _CALLS,
     "raftnet.tasks": {"raftnet.tasks"} | _CLIENT,
     "raftnet.tasks.memory": _CLIENT | _MACHINE,
     "raftnet.report": _REPORT,
@@ -164,6 +166,7 @@ PURE = {
                      "asyncio", "logging", "datetime", "secrets", "uuid"},
 }
 PURE["raftnet.client.calls"] = PURE["raftnet.client.core.liveness"] = PURE["raftnet.wire"]
+PURE["raftnet.client.workers.core"] = PURE["raftnet.client.workers.attempts"] = PURE["raftnet.wire"]
 PURE["raftnet.client.core"] = {"socket", "select", "selectors", "threading", "asyncio"}
 PURE["raftnet.node.logs.actionlog"] = set()      # writes, in a thread of its own
 PURE["raftnet.node.ports"] = PURE["raftnet.wire"] - {"datetime"}    # for the type of a zone
@@ -369,6 +372,13 @@ class TestLayers(unittest.TestCase):
     def test_imports_point_down(self):
         self.assertIn("raftnet.raft.core", self.imported)
         self.assert_none(self.import_faults)
+
+    def test_a_pool_and_its_workers_do_not_import_each_others_files(self):
+        pool = "raftnet.client.workers.pool", "raftnet.client.workers.core"
+        worker = "raftnet.client.workers.worker"
+        self.assert_none([f"{module}: {name}" for module, names in self.ever_imported.items()
+                          if module.startswith("raftnet.client.workers.") for name in names
+                          if name.startswith(worker if module.startswith(pool) else pool)])
 
     def test_no_import_goes_round(self):
         self.assertEqual(cycle_in(self.imported), [])

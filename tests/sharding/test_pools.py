@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import math
 import tempfile
 import unittest
 from pathlib import Path
@@ -9,7 +10,8 @@ from unittest import mock
 
 from raftnet.client import AsyncClient, Client, ErrorCode, RefusedError
 from raftnet.client.calls import consuming, leases
-from raftnet.client.workers.pool import intake, settling, stalls
+from raftnet.client.workers.core import batching, core, leasing, stalls
+from raftnet.client.workers.core.jobs import READY
 from raftnet.client.workers.pool.cluster import Cluster
 from raftnet.client.workers.pool.combined import Combined
 from raftnet.wire.queuecommands import Setting
@@ -80,7 +82,7 @@ class PoolTest(OutageCase):
         def expiry():
             return self.here.leases()[1][0].deadline_ms
 
-        self.enterContext(mock.patch.object(intake, "EXTENDS", 600 / 0.02))
+        self.enterContext(mock.patch.object(core, "EXTENDS", 600 / 0.02))
         self.start(concurrency=2)
         self.hold_job(self.there)
         self.hold_job(self.here)
@@ -92,7 +94,7 @@ class PoolTest(OutageCase):
         self.check_ran_once(2)
 
     def test_a_single_worker_is_not_kept_by_unanswered_acknowledgements(self):
-        self.enterContext(mock.patch.object(settling, "_REQUESTS_MAX", 1))
+        self.enterContext(mock.patch.object(batching, "_REQUESTS_MAX", 1))
         self.start()
         self.hold_job(self.there)
         self.there.enqueue_batch([""] * 5)
@@ -127,7 +129,7 @@ class PoolTest(OutageCase):
             Setting.DELIVERY_LIMIT] == 7, "the settings are applied")
 
     def test_a_queue_moves_to_the_shard_that_then_fails(self):
-        self.enterContext(mock.patch.object(settling, "_REQUESTS_MAX", 1))
+        self.enterContext(mock.patch.object(batching, "_REQUESTS_MAX", 1))
         self.put(1, "there")
         first = [queue.enqueue(str(self.gate)) for queue in (self.there, self.here)]
         self.start(concurrency=2, burst=True)       # which has no request in flight when it is full
@@ -145,7 +147,7 @@ class PoolTest(OutageCase):
         pool = self.start(prefetch=5, grace_s=HOUR_S)
         self.until_drained(self.here)
         self.hold_job(self.there)
-        self.enterContext(mock.patch.object(intake, "SURPLUS_S", HOUR_S))
+        self.enterContext(mock.patch.object(leasing, "SURPLUS_S", HOUR_S))
         for queue in (self.there, self.here):
             queue.enqueue("")
             self.until(lambda: not queue.size().messages, "it is prefetched")       # noqa: B023
@@ -194,14 +196,14 @@ class PoolTest(OutageCase):
         self.assertEqual(raised.exception.code, ErrorCode.WRONG_CLUSTER)
 
     def test_a_shard_that_answers_late_gets_its_turn(self):
-        self.enterContext(mock.patch.object(intake, "SURPLUS_S", 0.0))
+        self.enterContext(mock.patch.object(leasing, "SURPLUS_S", 0.0))
         self.there.enqueue("")
         with self.away():
             pool = self.start()
             self.hold_job(self.here)
-        ready = pool._running[1]._intake
-        self.until(lambda: ready.ready, "the late message stays in the pool")
-        self.assertIsNone(ready._surplus_timer)
+        found = pool._running[1]._driver.core
+        self.until(lambda: found.jobs.by_state[READY], "the late message stays in the pool")
+        self.assertEqual(found.leasing._requeue_at, math.inf)
         self.gate.touch()
         self.check_ran_once(2)
 

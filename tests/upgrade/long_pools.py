@@ -37,6 +37,9 @@ def run(message):
 async def run_async(message):
     run(message)
 
+def run_either(message):
+    return run(message) if message.text == "plain" else run_async(message)
+
 if __name__ == "__main__":
     raftnet.client.Client().queue(sys.argv[1]).work(run_async, processes=1)
 """
@@ -177,6 +180,20 @@ class UpgradedFolderTest(OlderNodesCase):
 
     def test_a_program_replaces_a_worker(self):
         self.check("jobs.py", self.first.name)
+
+    def test_a_running_worker_gets_its_first_async_job(self):
+        programs.unpack(self.release, root := self.folder / "program")
+        self.first.configure(backoff="1h", backoff_max="1h")
+        self.first.enqueue("plain")
+        pool = self.start(root, "program/mqclient.py", "work", "jobs:run_either", "-q",
+                          self.first.name, "--processes", "1")
+        _, pid = self.next_seen()
+        programs.put_todays(root)
+        self.first.enqueue_batch(["fail", "a"])
+        self.assertEqual([self.next_seen() for _ in range(2)], [["fail", pid], ["a", pid]])
+        self.stop(pool)
+        self.assertRegex(self.log(), r": ValueError: no route( \(jobs.py:\d+\))?\n")
+        self.assertEqual(self.counts(self.first), (0, 1, 0, 0))
 
 
 if __name__ == "__main__":

@@ -9,8 +9,8 @@ import unittest
 from unittest import mock
 
 from raftnet.client import Client, ErrorCode, MalformedError
-from raftnet.client.workers import forwarding
-from raftnet.client.workers.pool import process
+from raftnet.client.workers import channel, forwarding
+from raftnet.client.workers.core import stopping
 from raftnet.security.secret import read_secret
 from tests.client import faketls
 from tests.client.fakenode import FakeCluster, Refuse
@@ -139,6 +139,7 @@ class Tasks(AppCase):
 
     def test_a_pool_of_a_release_gets_no_name_because_it_cannot_read_one(self):
         self.enterContext(mock.patch.object(forwarding, "levels", lambda: None))
+        self.enterContext(mock.patch.object(channel, "VERSION", 0))
         self.burst(call("report"), function=APP)
         self.assertEqual([(job["outcome"], job.get("task")) for job in self.logged()],
                          [("done", None)])
@@ -152,7 +153,7 @@ class Tasks(AppCase):
         self.assertEqual(self.outcomes(), {"await_forever": "time limit", "hang": "time limit"})
 
     def test_a_tasks_time_limit_may_be_longer(self):
-        self.enterContext(mock.patch.object(process, "CANCEL_S", 600))
+        self.enterContext(mock.patch.object(stopping, "CANCEL_S", 600))
         for concurrency in (1, 3):
             self.records.clear()
             self.burst(call("outlast", 600), call("await_outlast", 600), call("await_forever"),
@@ -161,7 +162,7 @@ class Tasks(AppCase):
                                                "await_forever": "time limit"})
 
     def test_an_overdue_thread_ends_its_process_but_only_it_uses_an_attempt(self):
-        self.enterContext(mock.patch.multiple(process, CANCEL_S=0.05, _PROBE_S=600))
+        self.enterContext(mock.patch.multiple(stopping, CANCEL_S=0.05, _PROBE_S=600))
         self.queue.enqueue_batch([call("hang", None, "free"), call("hang", 600, "long"),
                                   call("hang", 0.05)])
         self.start_pool(APP, concurrency=3)

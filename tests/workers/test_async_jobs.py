@@ -4,7 +4,10 @@ import sys
 import unittest
 from unittest import mock
 
-from raftnet.client.workers.pool import process
+from raftnet.client.workers import channel
+from raftnet.client.workers.attempts import Cause
+from raftnet.client.workers.core import stopping
+from raftnet.client.workers.pool.process import WorkerProcess
 from tests.thorough import only_thorough
 from tests.workers.pools import LIMIT_S, PoolCase
 
@@ -40,9 +43,15 @@ class OneLoop(PoolCase):
 
 class TimeLimit(PoolCase):
     def expire(self, pool):
-        """Run the timer of the pool's oldest job now."""
+        """End the time limit and the grace time of the pool's oldest job now."""
+        def expire():
+            (worker,) = driver.core.workers
+            driver.core.stopping.stop(worker, next(iter(worker.jobs.values())), Cause.TIME_LIMIT, 0)
+            driver.turn()
+
         loop, supervisor = pool._running
-        loop.call_soon_threadsafe(lambda: supervisor._processes[0]._on_overdue())
+        driver = supervisor._driver
+        loop.call_soon_threadsafe(expire)
 
     @unittest.skipUnless(sys.platform == "linux", "no /proc")
     def test_a_plain_job_is_killed_with_its_helpers(self):
@@ -55,26 +64,44 @@ class TimeLimit(PoolCase):
         self.assertEqual(self.reasons(), {"helpers hang": ["time limit"]})
 
     def test_a_plain_job_gets_no_time_to_clean_up(self):
-        self.enterContext(mock.patch.object(process, "CANCEL_S", 600))
+        self.enterContext(mock.patch.object(stopping, "CANCEL_S", 600))
         self.burst("hang", time_limit_s=0.05)
         self.assertEqual(self.reasons(), {"hang": ["time limit"]})
 
     @unittest.skipUnless(sys.platform == "linux", "no /proc")
     def test_an_async_job_is_cancelled_and_its_process_lives_on(self):
-        self.enterContext(mock.patch.object(process, "CANCEL_S", 600))
+        self.enterContext(mock.patch.object(stopping, "CANCEL_S", 600))
         hanging = ["await_forever", "await_in_block", "clean_up_helper"]
         self.burst("async_pid", *hanging, "async_pid", function="run_async", time_limit_s=0.05)
         first, last = self.seen()
         self.assertEqual(first, last)
         self.assertEqual(self.reasons(), {name: ["time limit"] for name in hanging})
 
+    def check_cancelled(self, function):
+        self.enterContext(mock.patch.object(stopping, "CANCEL_S", 600))
+        self.burst("async_pid", "await_forever", "async_pid", function=function, time_limit_s=1)
+        first, last = self.seen()
+        self.assertEqual((first, self.reasons()), (last, {"await_forever": ["time limit"]}))
+
+    def test_the_coroutine_of_a_plain_function_is_cancelled_too(self):
+        self.check_cancelled("run")
+
+    def test_a_worker_times_its_jobs_itself_for_an_older_pool(self):
+        def send_without_stops(process, value, send=WorkerProcess.send):
+            if not isinstance(value, channel.Stop):
+                send(process, value)
+
+        self.enterContext(mock.patch.object(WorkerProcess, "send", send_without_stops))
+        self.enterContext(mock.patch.object(channel, "VERSION", 0))
+        self.check_cancelled("run_async")
+
     def see_replaced(self, name):
-        self.enterContext(mock.patch.object(process, "CANCEL_S", 600))
+        self.enterContext(mock.patch.object(stopping, "CANCEL_S", 600))
         self.queue.enqueue("async_pid")
         self.start_pool("run_async", time_limit_s=0.05)
         first = self.next_seen()
         self.until(self.logged, "the first job is done")
-        with mock.patch.object(process, "CANCEL_S", 0.2):
+        with mock.patch.object(stopping, "CANCEL_S", 0.2):
             self.queue.enqueue(name)
             self.assertEqual(self.until(self.reasons, "it is stopped"), {name: ["time limit"]})
         self.queue.enqueue("async_pid")
@@ -99,7 +126,7 @@ class TimeLimit(PoolCase):
         self.see_replaced("leave_thread")
 
     def test_only_the_job_that_blocks_the_loop_uses_an_attempt(self):
-        self.enterContext(mock.patch.object(process, "_PROBE_S", 600))
+        self.enterContext(mock.patch.object(stopping, "_PROBE_S", 600))
         self.queue.enqueue_batch(["bystander a", "block_loop", "loop_id"])
         pool = self.start_pool("run_async", time_limit_s="1h", concurrency=3, burst=True)
         self.next_seen()

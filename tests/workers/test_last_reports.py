@@ -4,10 +4,13 @@ import asyncio
 import math
 import os
 import unittest
+from unittest import mock
 
 from raftnet.client import LeasedMessage
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.workers.channel import Program, Startup
+from raftnet.client.workers.core.jobs import READY, Job, Settings
+from raftnet.client.workers.pool.driver import Driver
 from raftnet.client.workers.pool.process import WorkerProcess
 from tools.processes import wait_until
 
@@ -22,15 +25,26 @@ class LastReports(unittest.TestCase):
         async def run():
             startup = Startup("tests.workers.test_last_reports:job", None, 1, None,
                               Program([], {}), Endpoint(("127.0.0.1:1",)), None)    # not used
-            process = WorkerProcess(startup, math.inf, ended.append)
+            driver = Driver(Settings(["jobs"], 1, 3, 1, 60, None, False), mock.Mock(), mock.Mock(),
+                            False, self.fail)
+            driver._perform = mock.AsyncMock()
+            process = WorkerProcess(startup, math.inf, driver.on_report)
             await process.start()
-            process.send(LeasedMessage(1, b"succeed", 1, 1))
-            process.send(LeasedMessage(2, b"crash", 2, 1))
+            serving = asyncio.create_task(driver.serve(process))
+            await asyncio.sleep(0)
+            send(driver, LeasedMessage(1, b"succeed", 1, 1))
+            send(driver, LeasedMessage(2, b"crash", 2, 1))
             # This blocks the loop, so the reports stay unread.
             wait_until(lambda: process._popen.returncode is not None, 60, "the process crashes")
-            process.send(LeasedMessage(3, b"too late", 3, 1))
-            self.assertEqual(process.jobs_left, 0)
-            await process.wait()
+            send(driver, LeasedMessage(3, b"too late", 3, 1))
+            self.assertEqual(process.worker.jobs_left, 0)
+            await serving
+
+        def send(driver, message):
+            message.queue = "jobs"
+            ended.append(Job(message, READY))
+            driver.core.jobs.add(ended[-1])
+            driver.turn()
 
         ended = []
         asyncio.run(run())

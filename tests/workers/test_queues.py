@@ -3,7 +3,8 @@
 import unittest
 from unittest import mock
 
-from raftnet.client.workers.pool import intake, supervisor
+from raftnet.client.workers.core import leasing
+from raftnet.client.workers.pool import broker
 from tests.workers import jobs
 from tests.workers.pools import LIMIT_S, PoolCase
 
@@ -100,7 +101,7 @@ class Burst(PoolCase):
         self.assertEqual((self.seen(), paused.size().messages), (["jobs"], 2))
 
     def test_it_ends_even_if_asking_all_queues_takes_longer_than_a_tick(self):
-        self.enterContext(mock.patch.object(supervisor, "_TICK_S", 0.001))
+        self.enterContext(mock.patch.object(leasing, "_RECHECK_S", 0.001))
         self.burst(queues=[f"empty {number}" for number in range(50)])
         self.assertEqual(self.records[-1].getMessage(), "stopped; jobs completed: 0")
 
@@ -117,14 +118,14 @@ class Burst(PoolCase):
 
     def test_a_message_that_arrives_just_after_an_empty_lease_is_not_taken_for_a_limit(self):
         """The cluster's time stands still, so a burst that waited for a limit would never end."""
-        late, describe = ["queue"], intake.describe
+        late, describe = ["queue"], broker.describe
 
         def enqueue_and_describe(*arguments):
             if late:
                 self.queue.enqueue(late.pop())
             return describe(*arguments)
 
-        self.enterContext(mock.patch.object(intake, "describe", enqueue_and_describe))
+        self.enterContext(mock.patch.object(broker, "describe", enqueue_and_describe))
         self.burst()
         self.assertEqual(self.seen(), ["jobs"])
 

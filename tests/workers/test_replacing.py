@@ -1,22 +1,13 @@
 """An acknowledgement and the leases that replace its jobs travel in one request."""
 
-import asyncio
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
 from raftnet.client import ErrorCode
-from raftnet.client.values.endings import ACK
 from raftnet.client.values.results import JobResult
-from raftnet.client.workers.pool.cluster import Cluster
-from raftnet.client.workers.pool.intake import Intake
-from raftnet.client.workers.pool.process import Job
-from raftnet.client.workers.pool.settling import Settling
-from raftnet.wire.commands import split_commands
 from raftnet.wire.frames import Kind
-from raftnet.wire.operations import Operation
 from raftnet.wire.queueresults import Outcome
-from raftnet.wire.requests import REQUEST_HEAD_BYTES
 from tests.client.fakenode import (
     DROP_AFTER,
     DROP_BEFORE,
@@ -24,73 +15,26 @@ from tests.client.fakenode import (
     SILENT_BEFORE,
     Refuse,
 )
-from tests.workers.pools import LIMIT_S, PoolCase
+from tests.workers.brokers import BrokerCase
+from tests.workers.pools import LIMIT_S
 
 DONE, STALE = Outcome.DONE, Outcome.STALE
 
 
-class ReplacingCase(PoolCase):
-    def requests(self):
-        """Return the names of the operations in each request that the nodes have received."""
-        return [" ".join(Operation(command[0]).name
-                         for command in split_commands(body, REQUEST_HEAD_BYTES))
-                for body in list(self.cluster.bodies)]
-
-
-class IntakeCase(ReplacingCase):
-    """The test finishes the jobs. Only it calls `refill`, so it sees every request."""
-
-    def setUp(self):
-        super().setUp()
-        self.runner = self.enterContext(asyncio.Runner())
-
-    def fill(self, capacity, queues=("jobs",), burst=False):
-        """Let a new intake lease `capacity` messages."""
-        self.connection = connection = Cluster(self.client, mock.Mock())
-        self.addCleanup(lambda: self.runner.run(connection.close()))
-        self.tasks, self.capacity = [], capacity
-        self.intake = Intake(connection, list(queues), 1, 60, burst, self.spawn,
-                             lambda: self.capacity, self.fail)
-        self.settling = Settling(connection, mock.Mock(), self.spawn, self.intake)
-        while len(self.intake.ready) < capacity:
-            self.intake.refill()
-            self.wait()
-        self.cluster.bodies.clear()
-
-    def spawn(self, work):
-        self.tasks.append(self.runner.get_loop().create_task(work))
-        return self.tasks[-1]
-
-    def wait(self):
-        while self.tasks:
-            self.runner.run(asyncio.wait_for(self.tasks.pop(), LIMIT_S))
-
-    def finish(self, count, result=None):
-        """Finish the first ready jobs together, and return their outcomes."""
-        jobs = [Job(self.intake.ready.popleft(), ending=ACK, result=result) for _ in range(count)]
-        for job in jobs:
-            self.settling.add(job)
-        self.wait()
-        return [job.outcome for job in jobs]
-
-    def ready(self):
-        return "".join(message.text for message in self.intake.ready)
-
-
-class WithoutProcesses(IntakeCase):
+class WithoutProcesses(BrokerCase):
     def test_jobs_that_finish_together_share_the_request(self):
         self.queue.enqueue_batch(list("abcdefgh"))
         self.fill(4)
         self.assertEqual((self.finish(3), self.ready()), ([DONE] * 3, "defg"))
         self.assertEqual(self.requests(), ["ACK LEASE_WITH"])
-        self.assertEqual([message.text for message in self.intake.leases.messages()], list("defg"))
+        self.assertEqual([message.text for message in self.extended()], list("defg"))
 
     def test_a_stale_receipt_undoes_nothing_else(self):
         for result in (None, JobResult(b"1")):
             with self.subTest(result):
                 self.queue.enqueue_batch(list("abcdef"), keep_s=60)
                 self.fill(3)
-                self.client.ack(self.intake.ready[1].receipt)
+                self.client.ack(self.messages()[1].receipt)
                 self.assertEqual(self.finish(3, result), [DONE, STALE, DONE])
                 self.assertEqual((self.ready(), self.queue.describe().leased), ("def", 3))
                 self.finish(3)
@@ -104,7 +48,7 @@ class WithoutProcesses(IntakeCase):
             with self.subTest(fault):
                 self.leader.script.append(fault)
                 self.assertEqual((self.finish(1), self.ready()), ([DONE], following))
-                self.assertEqual(self.intake.ready[0]._keep_ms, 60_000)
+                self.assertEqual(self.messages()[0]._keep_ms, 60_000)
         self.assertEqual(self.cluster.messages(b"jobs"), [b"g"])
 
     def test_only_free_room_is_refilled(self):
@@ -136,8 +80,7 @@ class WithoutProcesses(IntakeCase):
         self.finish(1)
         self.finish(1)
         self.assertEqual(self.ready(), "")
-        self.intake.refill()
-        self.wait()
+        self.refill()
         self.assertIn("o", self.ready())
 
     def test_a_burst_stops_asking_an_empty_queue(self):
@@ -146,9 +89,8 @@ class WithoutProcesses(IntakeCase):
         self.fill(1, ("other", "jobs"), burst=True)
         self.finish(1)
         self.finish(1)                          # finds the other queue empty
-        while not self.intake.ready:
-            self.intake.refill()
-            self.wait()
+        while not self.messages():
+            self.refill()
         for _ in range(3):
             self.assertEqual((self.finish(1), self.ready()), ([DONE], "j"))
 
@@ -173,13 +115,12 @@ class WithoutProcesses(IntakeCase):
         self.fill(1)
         self.cluster.machine.state_version = 2      # it does not know LEASE_WITH
         self.assertEqual((self.finish(1), self.ready()), ([DONE], ""))
-        self.intake.refill()
-        self.wait()
+        self.refill()
         self.assertEqual((self.finish(1), self.ready()), ([DONE], "c"))
         self.assertEqual(self.requests(), ["ACK LEASE_WITH", "LEASE_WITH", "LEASE", "ACK LEASE"])
 
 
-class WithProcesses(ReplacingCase):
+class WithProcesses(BrokerCase):
     def test_a_job_costs_one_request_and_a_stop_waits_for_the_last_one(self):
         self.queue.enqueue_batch(["nothing"] * 10 + ["wait", "next"])
         self.cluster.bodies.clear()

@@ -6,15 +6,12 @@ from unittest import mock
 
 from raftnet.client import ErrorCode
 from raftnet.client.calls import leases
-from raftnet.client.values.endings import ACK
 from raftnet.client.values.results import JobResult
 from raftnet.client.workers.pool.cluster import Cluster
-from raftnet.client.workers.pool.intake import Intake
-from raftnet.client.workers.pool.process import Job
-from raftnet.client.workers.pool.settling import Settling
 from raftnet.wire.queueresults import Outcome
 from tests.client.fakenode import SILENT_AFTER, SILENT_BEFORE, Refuse
 from tests.thorough import only_thorough
+from tests.workers.brokers import BrokerCase
 from tests.workers.pools import LIMIT_S, PoolCase
 
 
@@ -60,7 +57,7 @@ class Returned(PoolCase):
         self.until(lambda: self.time.let_pass(1) or pool.ended.done(), "the burst ends")
 
 
-class Sending(PoolCase):
+class Sending(BrokerCase):
     """Settling, without processes."""
 
     def connected(self, work):
@@ -75,26 +72,16 @@ class Sending(PoolCase):
 
     def settle(self, *script, stale=(), size=1):
         """Settle three jobs. Return their outcomes, states, and the number of requests."""
-        async def work(connection):
-            tasks = []
-            intake = Intake(connection, ["jobs"], 1, 60, False, None, lambda: 0, None)
-            settling = Settling(connection, mock.Mock(),
-                                lambda each: tasks.append(asyncio.create_task(each)), intake)
-            for job in jobs:
-                settling.add(job)
-            await asyncio.gather(*tasks)
-            return len(self.cluster.bodies)
-
         self.queue.enqueue_batch(list("abc"), keep_s=60)
-        jobs = [Job(message, ending=ACK, result=JobResult(message.data * size))
-                for message in self.queue.lease(60, 3)]
+        self.fill(3)
+        messages, self.capacity = self.messages(), 0
         for place in stale:
-            self.client.ack(jobs[place].message.receipt, b"earlier")
+            self.client.ack(messages[place].receipt, b"earlier")
         self.cluster.bodies.clear()
         self.leader.script += script
-        requests = self.connected(work)
-        return ([job.outcome for job in jobs],
-                [self.queue.job(job.message.id).outcome(0) for job in jobs], requests)
+        outcomes = self.finish_with([JobResult(message.data * size) for message in messages])
+        requests = len(self.cluster.bodies)
+        return outcomes, [self.queue.job(message.id).outcome(0) for message in messages], requests
 
     DONE = [Outcome.DONE] * 3, [("done", b"a"), ("done", b"b"), ("done", b"c")]
 

@@ -69,6 +69,9 @@ class LimitsTest(unittest.IsolatedAsyncioTestCase):
         self.put, self.log = mock.AsyncMock(), mock.Mock()
         self.tracebacks = tracebacks.Tracebacks(SimpleNamespace(try_once=self.put), self.log)
 
+    async def asyncSetUp(self):
+        asyncio.get_running_loop().set_debug(False)     # it would report slow steps on stderr
+
     async def writes(self, lines, queue="mail"):
         """Let a job fail in each of these lines, and return the number of new writes."""
         before = self.put.call_count

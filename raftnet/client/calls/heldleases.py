@@ -29,7 +29,6 @@ class HeldLeases:
         self._held = weakref.WeakValueDictionary[tuple[int, int], LeasedMessage]()
         self._of_loop: dict[tuple[int, int], LeasedMessage] = {}
         self._stale: set[str] = set()       # receipts that the last extension found stale
-        self._stale_before: set[str] = set()        # the same for the round before
         self._settling: set[str] = set()    # receipts that were being settled in the last round
 
     def __len__(self) -> int:
@@ -65,24 +64,15 @@ class HeldLeases:
 
     def extensions(self) -> list[Command[None]]:
         """Return the commands that extend all leases. Call it several times within a lease."""
-        return self.extensions_of(self.begin_round())
-
-    def begin_round(self) -> list[LeasedMessage]:
-        """Return the messages to extend now, for a caller that divides them among requests."""
         self._drop_abandoned()
-        self._stale_before, self._stale = self._stale, set()
-        return self.messages()
-
-    def extensions_of(self, messages: list[LeasedMessage]) -> list[Command[None]]:
-        """Return the commands that extend some leases of this round."""
-        return [self._extension(messages[at:at + _RECEIPTS_MAX], self._stale_before)
+        messages, stale_before, self._stale = self.messages(), self._stale, set()
+        return [self._extension(messages[at:at + _RECEIPTS_MAX], stale_before)
                 for at in range(0, len(messages), _RECEIPTS_MAX)]
 
-    def extension_failed(self, error: RaftnetError,
-                         messages: list[LeasedMessage] | None = None) -> None:
-        """Stop extending these leases, or all, if the token or the cluster is gone. After other
-        errors the next round tries again. The loop's own next request raises the error."""
-        if is_shut_out(error) and (messages := messages or self.messages()):
+    def extension_failed(self, error: RaftnetError) -> None:
+        """Stop extending the leases if the token or the cluster is gone. After other errors the
+        next round tries again. The loop's own next request raises the error."""
+        if is_shut_out(error) and (messages := self.messages()):
             self._say(f"leases are no longer extended: {error}")
             for message in messages:
                 self.drop(message)
@@ -118,9 +108,14 @@ class HeldLeases:
 
     def report_lost(self, message: LeasedMessage) -> None:
         """Say that a message's receipt is stale."""
-        self._say(f"the lease of message {message.id} expired before the job finished, so the "
-                  "message may be redelivered; this process or the network may have stalled "
-                  f"for more than {self._lease_s:g} s")
+        self._say(lost_text(message, self._lease_s))
+
+
+def lost_text(message: LeasedMessage, lease_s: float) -> str:
+    """Return the warning about a lease that has expired."""
+    return (f"the lease of message {message.id} expired before the job finished, so the message "
+            "may be redelivered; this process or the network may have stalled for more than "
+            f"{lease_s:g} s")
 
 
 def _give_back(messages: list[LeasedMessage]) -> Steps[None]:

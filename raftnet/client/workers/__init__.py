@@ -5,5 +5,5 @@
     worker/     a worker process
 
 Both processes use the files at this level, except child.py and asyncjobs.py. Those are only for
-running pools of earlier releases. docs/internals/pools.md describes the design and the files.
+running pools of earlier releases. docs/internals/design.md (Worker pools) has the design.
 """

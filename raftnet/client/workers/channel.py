@@ -16,22 +16,30 @@ import select
 import socket
 import struct
 import threading
-from collections.abc import Iterator
+from collections import deque
+from collections.abc import Callable, Iterator
+from time import sleep  # gevent may replace the attribute
 from typing import Any, NamedTuple
 
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.values.endings import Ending
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.values.results import JobResult
+from raftnet.client.workers.attempts import Cause
 from raftnet.wire.queueresults import Outcome
 
-TIME_LIMIT = Ending("nack", None, "time limit")
+# A running pool starts the workers of the installed release, so a worker speaks every version:
+#   1  commit 962a945
+#   2  commit 05513d5: Logged, EXITED, Described, Deployed, Imported, and a task's name in STARTED
+#   3  Stop; the worker no longer times async jobs itself
+VERSION = 3
 PROBE = "probe"             # asks a process with async jobs for a Blocker
 STARTED = 0                 # the function is being called
 STARTED_ASYNC = 1           # the same, for a job that can be cancelled
 SUCCEEDED = 2               # short for Finished with ACK and without a result
 EXITED = 3                  # the same, but the function called sys.exit(0)
 _LENGTH = struct.Struct(">Q")
+_WATCH_S = 0.05
 
 
 class Program(NamedTuple):
@@ -51,10 +59,21 @@ class Startup(NamedTuple):
     program: Program
     endpoint: Endpoint | None       # None if an app may choose the cluster
     timeout_s: float | None
-    # By logger name. None from a pool of an earlier release, which cannot read Logged and EXITED.
-    log_levels: dict[str, int] | None = None
+    log_levels: dict[str, int] | None = None        # by logger name; None in version 1
     is_first: bool = False          # the process sends Described and Deployed
     reports_imports: bool = False
+    sent_version: int = 0           # versions 1 and 2 send none
+
+    @property
+    def version(self) -> int:
+        return self.sent_version or (1 if self.log_levels is None else 2)
+
+
+class Stop(NamedTuple):
+    """The pool asks for the end of a job. The job may have ended already."""
+
+    delivery: int
+    cause: Cause
 
 
 class Imported(NamedTuple):
@@ -149,10 +168,13 @@ class Channel:
     """A worker process's end of the socket. One thread iterates over it, and any thread sends."""
 
     def __init__(self, descriptor: int) -> None:
+        self.on_stop: Callable[[Stop], None] = lambda _: None
         self._socket = socket.socket(fileno=descriptor)
         self._socket.set_inheritable(False)
         self._socket.setblocking(True)
         self._received = bytearray()
+        self._values: deque[Any] = deque()
+        self._reading = threading.Lock()
         self._sending = threading.RLock()       # a signal handler may log
         self._pid = os.getpid()
         # Linux wakes a blocked recv, but not a poll, each time the pool reads one of our reports.
@@ -166,18 +188,35 @@ class Channel:
         return os.getpid() != self._pid
 
     def __iter__(self) -> Iterator[Any]:
-        """Yield the pool's values until it closes the socket."""
+        """Yield the pool's values until it closes the socket. A Stop goes to `on_stop` instead."""
         while True:
-            yield from decode(self._received)
-            try:
-                if self._poll is not None:
-                    self._poll.poll()
-                more = self._socket.recv(1 << 16)
-            except OSError:
-                return
-            if not more:
-                return
-            self._received += more
+            with self._reading:
+                while not self._values:
+                    if self._poll is not None:
+                        self._poll.poll()
+                    if not self._read():
+                        return
+            yield self._values.popleft()
+
+    def watch(self) -> None:
+        """Look for a Stop while the iterating thread is busy. Run this in a thread of its own."""
+        with contextlib.suppress(OSError, ValueError):      # the socket is closed
+            while True:
+                sleep(_WATCH_S)
+                with self._reading:
+                    if (self._poll.poll(0) if self._poll else select.select(
+                            [self._socket], [], [], 0)[0]) and not self._read():
+                        return
+
+    def _read(self) -> bool:
+        try:
+            more = self._socket.recv(1 << 16)
+        except OSError:
+            return False
+        self._received += more
+        for value in decode(self._received):
+            (self.on_stop if type(value) is Stop else self._values.append)(value)
+        return bool(more)
 
     def send(self, report: object) -> None:
         """Send a report. A forked copy of the process sends nothing."""

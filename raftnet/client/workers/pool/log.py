@@ -21,7 +21,7 @@ from raftnet.client.core.clocks import clock
 from raftnet.client.core.logs import NAME
 from raftnet.client.workers import forwarding
 from raftnet.client.workers.channel import Logged
-from raftnet.client.workers.pool.process import Job
+from raftnet.client.workers.core.jobs import Job
 from raftnet.wire.queueresults import Outcome
 
 _WAITING_MAX = 10_000       # units: a line is one, and one more for each _UNIT characters
@@ -180,4 +180,6 @@ def _outcome(job: Job) -> str:
         return "lease expired"
     if job.outcome == Outcome.DEAD_LETTERED:
         return "dead-lettered"
-    return "done" if job.ending.verb == "ack" else "waiting" if job.is_waiting else "retry"
+    if job.task and job.ending.verb == "release" and not job.ending.reason:
+        return "waiting"        # the task has released its message, to continue later
+    return "done" if job.ending.verb == "ack" else "retry"

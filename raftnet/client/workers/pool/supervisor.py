@@ -1,15 +1,11 @@
-"""Supervisor: keeps a pool's processes running, hands them jobs, and shuts them down in order.
-
-Rules: everything here runs in one event loop. `_advance` is called after every event that can make
-room or bring messages, and decides what to start next. A message counts as an attempt only if the
-function was called with it.
-"""
+"""Supervisor: connects a pool, keeps its processes running, and shuts it down in order."""
 
 import asyncio
 import contextlib
+import dataclasses
 import math
 from collections.abc import Callable, Coroutine
-from typing import Any, NamedTuple
+from typing import Any
 
 from raftnet.client.base import ClientBase
 from raftnet.client.blocking.stopping import END_S
@@ -17,50 +13,39 @@ from raftnet.client.calls.retrying import PAUSE_S_MAX, PAUSE_S_MIN
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.values.checks import queue_name
-from raftnet.client.values.endings import Ending
 from raftnet.client.workers import channel, forwarding
+from raftnet.client.workers.attempts import Cause
 from raftnet.client.workers.channel import Deployed, Described, Program, Startup
+from raftnet.client.workers.core.jobs import Settings
 from raftnet.client.workers.pool.cluster import Cluster
-from raftnet.client.workers.pool.gathering import Gathering
-from raftnet.client.workers.pool.intake import Intake
+from raftnet.client.workers.pool.driver import Driver
 from raftnet.client.workers.pool.log import PoolLog
 from raftnet.client.workers.pool.orphans import Orphans
-from raftnet.client.workers.pool.pacing import Pacing
 from raftnet.client.workers.pool.process import (
-    Job,
     WorkerDiedError,
     WorkerKilledError,
     WorkerProcess,
 )
-from raftnet.client.workers.pool.settling import Settling
-from raftnet.client.workers.pool.tracebacks import Tracebacks
 from raftnet.errors import ErrorCode, MalformedError, RaftnetError, RefusedError
 
+_ABOUT_THE_POOL = {channel.Imported, Described, Deployed}       # reports
 _TICK_S = 1.0
 _STARTS_MAX = 5             # attempts, if a new pool's process is killed each time
 SLOW_START_S = 20.0         # then a process that is still starting is reported
 _SLOW_AGAIN_S = 180.0
 _ALIVE_S = 10.0             # an idle process that ends earlier has died at its start
 FAILING_S = 300.0           # the pool ends if all processes have died at their start for so long
-_INTERRUPTED = Ending("nack", 0.0, "the job called sys.exit() while the pool was stopping")
-_CUT_OFF = Ending("nack", 0.0, "the pool stopped before the job finished")
-_UNTOUCHED = Ending("release")
 
 
-class Options(NamedTuple):
-    """The checked arguments of a pool. Functions are packed by functions.py."""
+@dataclasses.dataclass
+class Options(Settings):
+    """The checked arguments of a pool. Functions are packed by functions.py. Without `queues`, it
+    serves those of the app, or else the default queue."""
 
-    queues: list[str]       # if empty, those of the app, or else the default queue
     function: str | bytes
     setup: str | bytes | None
-    processes: int
-    concurrency: int
-    prefetch: int
-    lease_s: float
     grace_s: float
-    time_limit_s: float | None
     max_jobs: int | None
-    burst: bool
     start_limit_s: float | None
     client_for: Callable[[Endpoint], ClientBase] | None
     tracebacks: bool
@@ -77,7 +62,6 @@ class Supervisor:
         self._log = log
         self._use(cluster, [])      # until the first process has described its app
         self._is_serving = self._is_deployed = False
-        self._chores: list[asyncio.Task[None]] = []     # they continue during the shutdown
         self._processes: list[WorkerProcess] = []
         self._orphans = Orphans()
         self._tasks: set[asyncio.Task[None]] = set()
@@ -88,36 +72,35 @@ class Supervisor:
         self._error: BaseException | None = None        # the first that ended a task
 
     def _use(self, cluster: Cluster, app_queues: list[str]) -> None:
-        options, log = self._options, self._log
+        options = self._options
         self._cluster = cluster
         self._queues = options.queues or app_queues or ["default"]
-        self._intake = Intake(cluster, self._queues, options.processes, options.lease_s,
-                              options.burst, self._spawn, self._capacity, log.warn)
-        prefetches = options.prefetch > options.concurrency
-        self._settling = Settling(cluster, log, self._spawn, self._intake,
-                                  None if prefetches else Gathering(),
-                                  Pacing(lambda: bool(self._intake.ready)) if prefetches else None)
-        self._tracebacks = Tracebacks(cluster, log)
+        self._driver = Driver(dataclasses.replace(options, queues=self._queues), cluster, self._log,
+                              options.tracebacks, self._end)
 
     def stop(self, hurry: bool = False) -> None:
         """Start no more jobs. With `hurry`, do not wait for the running ones either."""
-        self._stopping.set()
+        if not self._stopping.is_set():
+            self._stopping.set()
+            self._driver.shut_down(self._options.grace_s)
         if hurry:
             self._hurried.set()
+
+    def _end(self, error: BaseException | None) -> None:
+        self._error = self._error or error
+        self.stop()
 
     async def run(self) -> None:
         """Run until `stop`, or the end of a burst. Raises the error that ended the pool."""
         self._connecting = self._spawn(self._connect())
-        self._add_chores(self._tick())
+        ticking = asyncio.create_task(self._tick())
         await self._stopping.wait()
         self._connecting.cancel()
         await self._shut_down()
-        for task in self._chores:
-            task.cancel()
-        self._settling.abandon()
+        ticking.cancel()
         if self._error is not None:
             raise self._error
-        self._log.tell(f"stopped; jobs completed: {self._settling.completed}")
+        self._log.tell(f"stopped; jobs completed: {self._driver.core.completed}")
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> "asyncio.Task[None]":
         task = asyncio.create_task(work)
@@ -125,16 +108,10 @@ class Supervisor:
         task.add_done_callback(self._on_task_done)
         return task
 
-    def _add_chores(self, *chores: Coroutine[Any, Any, None]) -> None:
-        self._chores += map(self._spawn, chores)
-        self._tasks.difference_update(self._chores)
-
     def _on_task_done(self, task: "asyncio.Task[None]") -> None:
         self._tasks.discard(task)
         if not task.cancelled() and (error := task.exception()) is not None:
-            self._error = self._error or error
-            self.stop()
-        self._advance()
+            self._end(error)
 
     async def _connect(self) -> None:
         for queue in self._options.queues:
@@ -150,104 +127,37 @@ class Supervisor:
         self._spawn(self._keep_process(True))       # one first, so that a problem is reported once
 
     def _on_report(self, process: WorkerProcess, report: Any) -> None:
-        if isinstance(report, channel.Imported) and self._sources is not None:
+        if type(report) not in _ABOUT_THE_POOL:
+            self._driver.on_report(process, report)
+        elif isinstance(report, channel.Imported) and self._sources is not None:
             self._sources.setdefault(*report)
         elif isinstance(report, Deployed):
             self._is_deployed = True
             if report.error:
-                self._error = self._error or RaftnetError(report.error)
-                self.stop()
+                self._end(RaftnetError(report.error))
         elif not self._stopping.is_set():
+            process.is_described = True
             self._connecting.cancel()       # for an earlier process, which was killed
             self._connecting = self._spawn(self._serve(process, report))
 
     async def _serve(self, process: WorkerProcess, app: Described) -> None:
         """Choose the cluster and the queues, and let the first process continue."""
-        if not self._is_serving:
+        if not (self._is_serving or self._stopping.is_set()):
             client_for = self._options.client_for
             self._use(Cluster(client_for(app.endpoint), self._log) if client_for and app.endpoint
                       else self._cluster, app.queues)
             if client_for or not self._options.queues:
                 await self._cluster.connect(queue_name(self._queues[0]))
             self._is_serving = True
-            self._add_chores(self._intake.extend_leases(), self._watch_stalls())
-        process.connect(self._cluster.endpoint)
+        process.send(self._cluster.endpoint)
 
     async def _tick(self) -> None:
         while True:
             await asyncio.sleep(_TICK_S)
             self._reap_orphans()
-            if self._options.burst:
-                self._intake.recheck()
-                self._advance()
-
-    async def _watch_stalls(self) -> None:
-        stalls = self._intake.stalls
-        while True:
-            await asyncio.sleep(stalls.every_s)
-            stalls.check()
-            if stalls.stalled:
-                self._advance()
 
     def _reap_orphans(self) -> None:
         self._orphans.reap([process.pid for process in self._processes])
-
-    # --- jobs
-
-    def _advance(self) -> None:
-        """Start the jobs that have a free process, and lease more messages."""
-        intake, options = self._intake, self._options
-        if self._stopping.is_set():
-            while intake.ready:
-                self._settling.add(Job(intake.ready.popleft(), ending=_UNTOUCHED))
-            return
-        self._start_jobs()
-        if options.burst and intake.is_exhausted:
-            self.stop()
-        else:
-            intake.refill()
-
-    def _start_jobs(self) -> None:
-        intake = self._intake
-        while intake.ready and (process := self._free_process()) is not None:
-            message = intake.ready.popleft()
-            if message.lost:
-                intake.finished()
-            else:
-                process.send(message)
-
-    def _free_process(self) -> WorkerProcess | None:
-        """Return the process with the fewest jobs, if it has room for another."""
-        found, fewest = None, self._options.concurrency
-        for process in self._processes:
-            if len(process.jobs) < fewest and process.jobs_left:
-                found, fewest = process, len(process.jobs)
-                if not fewest:
-                    break
-        return found
-
-    def _capacity(self) -> int:
-        """Return how many messages to hold. Prefetching grows with the jobs that are done, so that
-        a message that crashes the whole machine affects few others."""
-        if self._stopping.is_set():
-            return 0
-        options = self._options
-        most = max(options.concurrency, min(options.prefetch, 1 + self._settling.completed))
-        return int(sum([min(most, len(process.jobs) + process.jobs_left)
-                        for process in self._processes]))
-
-    def _on_job_done(self, job: Job) -> None:
-        if job.started is None:
-            self._intake.ready.appendleft(job.message)
-            self._advance()
-            return
-        if job.has_exited and job.outcome is None and self._stopping.is_set():
-            job.ending = _INTERRUPTED       # it may have noticed the shutdown
-        if job.trace and self._options.tracebacks:
-            self._tracebacks.add(job)
-        self._settling.add(job)     # its room is refilled when it is settled
-        if not self._stopping.is_set():
-            self._start_jobs()
 
     # --- processes
 
@@ -260,16 +170,14 @@ class Supervisor:
         pause_s = PAUSE_S_MIN
         while True:
             if process is not None:
-                self._advance()
                 ready_at = clock()
-                died = await process.wait()
+                died = await self._driver.serve(process)
                 self._processes.remove(process)
-                if process.jobs_taken or clock() > ready_at + _ALIVE_S:
+                if process.worker.jobs_taken or clock() > ready_at + _ALIVE_S:
                     self._failing.pop(asyncio.current_task(), None)
-                self._advance()
             if self._stopping.is_set():
                 return
-            if process is not None and process.jobs_taken:
+            if process is not None and process.worker.jobs_taken:
                 pause_s = PAUSE_S_MIN
             else:
                 if process is not None:
@@ -290,7 +198,7 @@ class Supervisor:
         self._failing.setdefault(asyncio.current_task(), clock())
         if (len(self._failing) == self._options.processes
                 and clock() >= max(self._failing.values()) + FAILING_S
-                and not any(process.is_ready for process in self._processes)):
+                and not self._driver.core.workers):
             raise WorkerDiedError(f"no worker process has been able to start for {FAILING_S:g} s, "
                                   f"so the pool ends: {error}")
 
@@ -323,8 +231,8 @@ class Supervisor:
         process = WorkerProcess(
             Startup(options.function, options.setup, options.concurrency, options.time_limit_s,
                     self._program, endpoint, cluster.timeout_s, forwarding.levels(),
-                    is_first and not self._is_deployed, self._sources is not None),
-            options.max_jobs or math.inf, self._on_job_done, self._log.forward, self._on_report)
+                    is_first and not self._is_deployed, self._sources is not None, channel.VERSION),
+            options.max_jobs or math.inf, self._on_report)
         self._processes.append(process)
         watching = asyncio.create_task(self._report_slow_start(process))
         try:
@@ -350,19 +258,21 @@ class Supervisor:
     # --- shutting down
 
     async def _shut_down(self) -> None:
-        if self._error is None and not (self._options.burst and self._intake.is_exhausted):
+        core = self._driver.core
+        if self._error is None and not (self._options.burst and core.leasing.is_exhausted):
             self._log.tell(f"stopping; running jobs have {self._options.grace_s:g} s to finish")
-        self._intake.stop()
         for process in self._processes:
-            process.retire()
-        self._advance()
+            if process.worker not in core.workers:      # it is still starting
+                process.kill()
         loop = asyncio.get_running_loop()
         last = loop.time() + END_S      # the least time for settling, however short the grace time
         finishing, hurried = map(asyncio.create_task, (self._finish(), self._hurried.wait()))
         await asyncio.wait([finishing, hurried], timeout=self._options.grace_s,
                            return_when=asyncio.FIRST_COMPLETED)
-        for process in self._processes:
-            process.kill(_CUT_OFF)
+        for worker in core.workers:     # also one without jobs that is slow to exit
+            core.stopping.kill(worker, Cause.SHUTDOWN)
+        self._driver.turn()
+        if self._processes:
             last = loop.time() + END_S
         await asyncio.wait([finishing], timeout=last - loop.time())     # then the leases expire
         left = [finishing, hurried, *self._tasks]
@@ -375,11 +285,10 @@ class Supervisor:
         try:
             while self._tasks:
                 await asyncio.wait(self._tasks)
-            await self._tracebacks.finish()
-            await self._settling.sweeping.finish()
+            await self._driver.finish()
         except asyncio.CancelledError:
-            self._tracebacks.abandon()
-            self._settling.sweeping.abandon()
+            self._driver.close()
             await self._cluster.close(0.0)
             raise
+        self._driver.close()
         await self._cluster.close()

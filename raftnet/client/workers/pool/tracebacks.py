@@ -11,9 +11,9 @@ from raftnet.client.calls import keys
 from raftnet.client.core.clocks import clock
 from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.tracebacks import failure_in, key_of, stored_value
+from raftnet.client.workers.core.jobs import Job
 from raftnet.client.workers.pool.cluster import Cluster
 from raftnet.client.workers.pool.log import PoolLog
-from raftnet.client.workers.pool.process import Job
 from raftnet.errors import RaftnetError
 from raftnet.wire.kvcommands import NO_CONDITION
 

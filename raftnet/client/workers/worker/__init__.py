@@ -14,17 +14,12 @@ from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any
 
 from raftnet.client.client import Client
-from raftnet.client.values.endings import (
-    ACK,
-    TASK_CALLERS,
-    Ending,
-    ending_after,
-    is_request,
-)
+from raftnet.client.values.endings import ACK, TASK_CALLERS, is_request
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.values.results import JobResult
 from raftnet.client.workers import forwarding, functions
 from raftnet.client.workers.application import Application
+from raftnet.client.workers.attempts import Cause, ending_of, is_clean_exit
 from raftnet.client.workers.channel import (
     EXITED,
     STARTED,
@@ -150,7 +145,7 @@ class _Worker:
         self._function = function
         self._app = function if isinstance(function, Application) else None
         self._startup = startup
-        self._signals = isolation.SignalCounter() if startup.log_levels is not None else None
+        self._signals = isolation.SignalCounter() if startup.version > 1 else None
         self._signals_before: dict[int, int] = {}       # by the delivery number of a running job
         self._async_jobs: AsyncJobs | None = None
         if self._app is not None:
@@ -178,8 +173,8 @@ class _Worker:
                 AsyncJobs,  # slow to load
             )
             threads = None if self._app is None else self._startup.concurrency + _SPARE_THREADS
-            self._async_jobs = AsyncJobs(self._channel, self._startup.time_limit_s, threads,
-                                         self._report_start, self._finish)
+            self._async_jobs = AsyncJobs(self._channel, self._startup, threads, self._report_start,
+                                         self._finish)
         return self._async_jobs
 
     def _receive(self) -> Iterator[Any]:
@@ -197,7 +192,7 @@ class _Worker:
 
     def _report_start(self, kind: int, message: LeasedMessage) -> float | None:
         """Report that a job starts, and return its time limit."""
-        if self._app is None or self._startup.log_levels is None:
+        if self._app is None or self._startup.version == 1:
             self._channel.send((kind, message.delivery))
             return self._startup.time_limit_s
         name, own_s = self._app.describe(message)
@@ -224,25 +219,25 @@ class _Worker:
                                    Outcome.STALE if message._outcome is None else message._outcome))
 
     def _finish(self, message: LeasedMessage, value: object, error: BaseException | None,
-                ending: Ending | None) -> None:
-        """Report the end of a job, which returned `value` or raised `error`. `ending` overrides the
-        one that follows from the exception."""
+                stopped_for: Cause | None) -> None:
+        """Report the end of a job, which returned `value` or raised `error`."""
         if self._channel.is_forked:     # the job's child ends as it would without a pool
             raise error or SystemExit
         isolation.flush_output()
         before = self._signals_before.pop(message.delivery, 0)
-        if (ending is None and isinstance(error, SystemExit) and error.code in (0, None)
+        if (stopped_for is None and is_clean_exit(error)
                 and self._signals is not None and self._signals.has_none_since(before)):
             self._channel.send((EXITED, message.delivery))
             return
         # If the lease's reply did not say whether it is a job, the cluster decides.
         has_result = value is not None and message._keep_ms != 0
-        if error is None and ending is None and not has_result:
+        if error is None and stopped_for is None and not has_result:
             self._channel.send((SUCCEEDED, message.delivery))
             return
         if error is not None:           # drop our own frame; the exception may be immutable
             BaseException.with_traceback(error, error.__traceback__ and error.__traceback__.tb_next)
-        ending = ending or ending_after(error, with_place=True)
+        cause = Cause.RETURNED if error is None else Cause.RAISED
+        ending = ending_of(stopped_for or cause, error)
         if error is not None and self._app is not None:
             _begin_at_task(error)
         is_failure = error is not None and not is_request(error) and ending.verb != "release"

@@ -1,7 +1,7 @@
 """Runs the jobs of an async function on the one event loop of a worker process.
 
-Rules: a job is cancelled at its time limit. It is reported as finished only when the tasks, threads
-and processes that it started have ended too. If that does not happen soon, the pool kills the
+Rules: a job is cancelled when the pool stops it. It is reported as finished only when the tasks,
+threads and processes that it started have ended too. If that takes too long, the pool kills the
 process. Those tasks are not cancelled here, because they may serve a connection that jobs share.
 """
 
@@ -13,27 +13,28 @@ import os
 import sys
 import threading
 import traceback
-import warnings
 import weakref
 from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any
 
-from raftnet.client.values.endings import Ending
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.workers import forwarding
+from raftnet.client.workers.attempts import Cause
 from raftnet.client.workers.channel import (
     PROBE,
     STARTED_ASYNC,
-    TIME_LIMIT,
     Blocker,
     Channel,
+    Startup,
+    Stop,
 )
 from raftnet.client.workers.functions import Function
+from raftnet.client.workers.loops import loop_of_imports
 from raftnet.client.workers.sessions import session_members
 from raftnet.client.workers.worker.isolation import start_thread
 
-Finish = Callable[[LeasedMessage, object, BaseException | None, Ending | None], None]
+Finish = Callable[[LeasedMessage, object, BaseException | None, Cause | None], None]
 _BLOCKED_S = 0.3            # a loop that runs no callback for so long counts as blocked
 _POLL_S = 0.05
 _EXECUTOR = "asyncio"       # the prefix of the default executor's thread names
@@ -69,17 +70,21 @@ class AsyncJobs:
     """The event loop of a worker process. `threads` is the size of its default executor. `begin`
     reports the start of a job and returns its time limit, and `finish` reports its end."""
 
-    def __init__(self, channel: Channel, time_limit_s: float | None, threads: int | None,
+    def __init__(self, channel: Channel, startup: Startup, threads: int | None,
                  begin: Callable[[int, LeasedMessage], float | None], finish: Finish) -> None:
         self._channel = channel
         self._begin = begin
+        self._is_timing = startup.version < 3       # an older pool sends no Stop
+        self._is_watching = False
+        self._scopes: dict[int, asyncio.Timeout] = {}       # of the running jobs, by delivery
         self._finish = finish
-        self._runner = asyncio.Runner(loop_factory=_loop_of_imports)
+        self._runner = asyncio.Runner(loop_factory=loop_of_imports)
         self.loop = self._runner.get_loop()
         self._running: set[asyncio.Task[None]] = set()
         self._owners = weakref.WeakKeyDictionary[Any, int]()        # task -> delivery
         self._is_tracking = False       # whether the tasks and processes of jobs are noted
-        if time_limit_s is not None or threads is not None:
+        channel.on_stop = self._on_stop
+        if startup.time_limit_s is not None or threads is not None:
             self.loop.set_default_executor(_Executor(threads, _EXECUTOR))
 
     def serve(self, function: Function, received: Iterator[Any]) -> None:
@@ -115,19 +120,31 @@ class AsyncJobs:
 
     def run_one(self, message: LeasedMessage, coroutine: Awaitable[object]) -> None:
         """Run the coroutine that a plain function has returned."""
+        if not self._is_watching:
+            self._is_watching = True
+            start_thread(self._channel.watch, ())
         self.loop.run_until_complete(self._run(message, lambda _: coroutine))
 
     def close(self) -> None:
         """Cancel the remaining tasks and close the loop."""
         self._runner.close()
 
+    def _on_stop(self, stop: Stop) -> None:
+        def cancel() -> None:
+            if (scope := self._scopes.pop(stop.delivery, None)) is not None:
+                scope.reschedule(0)
+
+        if stop.cause is not Cause.SHUTDOWN:        # then the job may use its grace time to finish
+            self.loop.call_soon_threadsafe(cancel)
+
     async def _run(self, message: LeasedMessage, function: Function) -> None:
         job, error, value = _Job(message.delivery), None, None
         _current.set(job)
         forwarding.delivery.set(job.delivery)
         self._owners[asyncio.current_task()] = job.delivery
-        limit = asyncio.timeout(self._begin(STARTED_ASYNC, message))
-        if limit.when() is not None and not self._is_tracking:
+        limit_s = self._begin(STARTED_ASYNC, message)
+        limit = self._scopes[job.delivery] = asyncio.timeout(limit_s if self._is_timing else None)
+        if limit_s is not None and not self._is_tracking:
             self._is_tracking = True
             self.loop.set_task_factory(
                 functools.partial(self._create_task, self.loop.get_task_factory()))
@@ -138,9 +155,10 @@ class AsyncJobs:
                     value = await function(message)
                 except BaseException as found:  # noqa: BLE001  # also sys.exit() and cancellation
                     error = found
+        self._scopes.pop(job.delivery, None)
         while limit.expired() and job.is_active():
             await asyncio.sleep(_POLL_S)
-        self._finish(message, value, error, TIME_LIMIT if limit.expired() else None)
+        self._finish(message, value, error, Cause.TIME_LIMIT if limit.expired() else None)
 
     def _create_task(self, earlier: Any, loop: asyncio.AbstractEventLoop, coroutine: Any,
                      **options: Any) -> asyncio.Task[Any]:
@@ -173,12 +191,3 @@ def _note_process(event: str, _: object) -> None:
     """Note that the current job starts a process. This is an audit hook."""
     if event in _PROCESS_EVENTS and (job := _current.get()) is not None:
         job.has_processes = True
-
-
-def _loop_of_imports() -> asyncio.AbstractEventLoop:
-    """Return the loop that the user's modules have bound objects to, or else a new one."""
-    with warnings.catch_warnings(action="ignore"), contextlib.suppress(RuntimeError):
-        if not (loop := asyncio.get_event_loop()).is_closed():
-            return loop
-    asyncio.set_event_loop(loop := asyncio.new_event_loop())
-    return loop
