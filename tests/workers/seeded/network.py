@@ -1,0 +1,127 @@
+"""Virtual time, and a fake of a pool's connection with late, lost and repeated requests."""
+
+import functools
+import heapq
+import itertools
+import math
+import types
+
+from raftnet.client import EntryKind
+from raftnet.client.calls.steps import Command, follow, result_of
+from raftnet.client.workers.pool.combined import Combined
+from raftnet.errors import NoAnswerError
+from raftnet.raft.entry import encode_entry
+from raftnet.tasks.memory import MemoryClient
+from raftnet.wire import commands, requests
+from raftnet.wire.commands import Status
+
+
+class Clock:
+    def __init__(self):
+        self.now = 1.0
+        self._events, self._order = [], itertools.count()
+
+    def at(self, time, function, *arguments):
+        heapq.heappush(self._events, (max(time, self.now), next(self._order), function, arguments))
+
+    def after(self, seconds, function, *arguments):
+        self.at(self.now + seconds, function, *arguments)
+
+    def step(self):
+        self.now, _, function, arguments = heapq.heappop(self._events)
+        function(*arguments)
+
+
+class Store(MemoryClient):
+    """The state machine, with sessions and waiting leases."""
+
+    def __init__(self, clock):
+        self._clock, self._waiting = clock, {}
+        super().__init__()
+
+    def _apply(self, _, bodies):
+        applied = self._machine.apply(encode_entry(
+            self._machine.applied_index + 1, 1, EntryKind.BATCH,
+            commands.encode_batch(int(self._clock.now * 1000), bodies)))
+        for session, _, reply in applied.completions:
+            self._waiting.pop(session)(reply)
+        return applied.replies
+
+    def expire(self):
+        if (self.next_deadline_ms() or math.inf) <= self._clock.now * 1000:
+            self.set_time(0)
+
+    def request(self, session, sent, answer):
+        """Execute a session's only request, or repeat its reply."""
+        self.expire()
+        reply = self._machine.kept_reply(session, 1) or self._apply(
+            0, [requests.encode_request(session, 1, 0, sent)])[0]
+        if reply is None:
+            self._waiting[session] = answer
+        else:
+            answer(reply)
+
+    def is_leased(self, message):
+        return message.delivery in self._machine.executor.leases.by_delivery
+
+
+@types.coroutine
+def _suspended(begin):
+    return (yield begin)
+
+
+class Network:
+    """The methods of Cluster. A request waits while the shard of one of its queues is down."""
+
+    def __init__(self, clock, store, chance, shards):
+        self.shards, self.down_until = shards, dict.fromkeys(shards.values(), 0.0)
+        self.is_sharded = len(self.down_until) > 1
+        self.shard_of = shards.get
+        self.client_state = store._client_state
+        self.is_lossy = False
+        self._clock, self._store, self._chance = clock, store, chance
+        self._latency_s = chance.choice([0.0005, 0.002, 0.03])
+        self._sessions = itertools.count(1)
+
+    def run(self, coroutine, queues, in_pool, on_end, value=None):
+        """Run one of the broker's coroutines. `in_pool` delivers each reply."""
+        try:
+            begin = coroutine.send(value)
+        except StopIteration:
+            return on_end()
+        resume = functools.partial(in_pool, self.run, coroutine, queues, in_pool, on_end)
+        self._travel(queues, begin, functools.partial(self._travel, queues, resume))
+
+    def _travel(self, queues, function, argument):
+        up = max(self._clock.now, *(self.down_until[self.shards[queue]] for queue in queues))
+        self._clock.at(up + self._chance.uniform(0, self._latency_s), function, argument)
+
+    def _happens(self, share):
+        return self.is_lossy and self._chance.random() < share
+
+    async def try_once(self, call):
+        found = await self.perform(call)
+        if self._happens(0.1):
+            raise NoAnswerError("the reply was lost", False)
+        return found
+
+    async def perform(self, call, _=True):
+        if not isinstance(call, Combined):
+            return await follow(call(self._store._caller), self._send)
+        if self.is_sharded and self._happens(0.1):
+            await _suspended(lambda answer: answer(None))
+            return [(Status.MOVED, b"")] * len(call.commands)
+        return (await self._exchange(call.commands)).results
+
+    async def _send(self, request):
+        if isinstance(request, Command):
+            return result_of(request, await self._exchange([request.command]))
+        return await _suspended(lambda answer: answer(self._store._ask(request)))
+
+    async def _exchange(self, sent):
+        send = functools.partial(self._store.request, next(self._sessions).to_bytes(16), sent)
+        reply = await _suspended(send)
+        while self._happens(0.05):      # the reply is lost, and the session asks again
+            await _suspended(lambda answer: self._clock.after(self._chance.random(), answer, None))
+            reply = await _suspended(send)
+        return requests.decode_reply(reply)
