@@ -14,9 +14,7 @@ from raftnet.client.core.endpoint import SecretFiles
 from raftnet.client.values.checks import milliseconds, queue_name
 from raftnet.client.values.times import Time
 from raftnet.client.workers.application import Application
-from raftnet.client.workers.attempts import (
-    Policy,
-)
+from raftnet.client.workers.attempts import Policy
 from raftnet.tasks.calls import (
     Call,
     Operation,

@@ -27,11 +27,7 @@ from raftnet.client.values.checks import milliseconds
 from raftnet.client.values.endings import TASK_CALLERS, is_request
 from raftnet.client.values.receipts import settle
 from raftnet.client.values.storedsteps import KEPT_S
-from raftnet.client.workers.attempts import (
-    Cause,
-    Policy,
-    ending_of,
-)
+from raftnet.client.workers.attempts import Cause, Policy, ending_of
 from raftnet.errors import MalformedError, RefusedError
 from raftnet.tasks import values
 from raftnet.tasks.app import App

@@ -16,11 +16,7 @@ from raftnet.client.values.endings import ACK, is_request
 from raftnet.client.values.receipts import settle
 from raftnet.client.values.times import Time
 from raftnet.client.workers.application import Application
-from raftnet.client.workers.attempts import (
-    Cause,
-    ending_of,
-    is_clean_exit,
-)
+from raftnet.client.workers.attempts import Cause, ending_of, is_clean_exit
 from raftnet.tasks.calls import Call, read_body
 from raftnet.tasks.checkpoints import TaskError
 from raftnet.tasks.connection import Connection

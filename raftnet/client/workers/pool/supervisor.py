@@ -67,6 +67,7 @@ class Supervisor:
         self._tasks: set[asyncio.Task[None]] = set()
         self._started = 0           # processes of the initial set that are ready
         self._failing: dict[object, float] = {}     # by task: since when its processes die at once
+        self._settle_until = 0.0    # a shutdown waits so long for replies, whatever its grace time
         self._stopping = asyncio.Event()
         self._hurried = asyncio.Event()
         self._error: BaseException | None = None        # the first that ended a task
@@ -172,6 +173,7 @@ class Supervisor:
             if process is not None:
                 ready_at = clock()
                 died = await self._driver.serve(process)
+                self._settle_until = clock() + END_S
                 self._processes.remove(process)
                 if process.worker.jobs_taken or clock() > ready_at + _ALIVE_S:
                     self._failing.pop(asyncio.current_task(), None)
@@ -264,17 +266,15 @@ class Supervisor:
         for process in self._processes:
             if process.worker not in core.workers:      # it is still starting
                 process.kill()
-        loop = asyncio.get_running_loop()
-        last = loop.time() + END_S      # the least time for settling, however short the grace time
+        self._settle_until = clock() + END_S
         finishing, hurried = map(asyncio.create_task, (self._finish(), self._hurried.wait()))
         await asyncio.wait([finishing, hurried], timeout=self._options.grace_s,
                            return_when=asyncio.FIRST_COMPLETED)
         for worker in core.workers:     # also one without jobs that is slow to exit
             core.stopping.kill(worker, Cause.SHUTDOWN)
         self._driver.turn()
-        if self._processes:
-            last = loop.time() + END_S
-        await asyncio.wait([finishing], timeout=last - loop.time())     # then the leases expire
+        left_s = END_S if self._processes else self._settle_until - clock()
+        await asyncio.wait([finishing], timeout=left_s)     # then the leases expire
         left = [finishing, hurried, *self._tasks]
         for task in left:
             task.cancel()
