@@ -1,11 +1,11 @@
 """A job's module that cannot be imported before a setup function has run, like Django's models."""
 
+import multiprocessing
 import subprocess
-import sys
 
 from tests.workers import jobs
 
-if "raftnet.client.workers.worker" in sys.modules:
+if multiprocessing.current_process().name == "raftnet worker":
     if not jobs.setups:
         raise RuntimeError("the framework is not ready")
     with subprocess.Popen(["sleep", "600"]) as program:
