@@ -28,7 +28,8 @@ For asyncio, use AsyncClient and AsyncQueue, which have the same methods. They r
 AsyncLeasedMessage, AsyncConsumer, AsyncJob, AsyncLock, AsyncLeadership and AsyncWatching.
 
 A job can raise Reject(reason) to make its message a dead letter, or Retry(delay_s) to have it
-retried later. Both work in a worker's function and inside `with message:`.
+retried later. Both work in a worker's function and inside `with message:`. A worker pool stops a
+job by raising Cancelled or SoftTimeLimit inside it.
 
 Every error is a subclass of RaftnetError, with a one-line message that explains what to do:
 
@@ -57,7 +58,7 @@ from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.keymapping import KeyMapping
 from raftnet.client.locks import Leadership, Lock
 from raftnet.client.queue import Moved, Queue
-from raftnet.client.values.endings import Reject, Retry
+from raftnet.client.values.endings import Cancelled, Reject, Retry, SoftTimeLimit
 from raftnet.client.values.messages import (Enqueued, IdOutcomes, KeyItem, Message, MessagePage,
                                             Purged, QueueSize, unwrap_sqs)
 from raftnet.client.values.receipts import AsyncLeasedMessage, LeasedMessage, Receipt
@@ -91,17 +92,17 @@ if TYPE_CHECKING:
 
 __all__ = [
     "AsyncClient", "AsyncConsumer", "AsyncJob", "AsyncLeadership", "AsyncLeasedMessage",
-    "AsyncLock", "AsyncQueue", "AsyncWatching", "Attribute", "Bound", "Changed", "Client",
-    "Condition", "ConditionKind", "Consumer", "Contents", "Counts", "Credential", "Description",
-    "DiskFullError", "Endpoint", "Enqueued", "Entry", "EntryKind", "ErrorCode", "Event", "Expired",
-    "Grant", "HeldSnapshot", "IdOutcomes", "Inspected", "Job", "JobError", "JobOutcome",
-    "JobProgress", "KeyItem",
-    "KeyMapping", "KvItem", "Leadership", "LeaseUnderWay", "LeasedMessage", "Limit", "Listed",
-    "Lock", "LockError", "MalformedError", "MemberStatus", "Message", "MessagePage", "Moved",
-    "NO_CONDITION", "NoAnswerError", "NodeStatus", "Outcome", "Overflow", "PeerStatistics",
-    "Purged", "Queue", "QueueSize", "QueueStatistics", "RaftnetError", "Reason", "Receipt",
-    "RefusedError", "Reject", "Retry", "Role", "Schedule", "Setting", "StateRefusedError",
-    "Statistics", "Status", "StorageError", "Table", "TokenRow", "Waiter", "Watching", "unwrap_sqs"]
+    "AsyncLock", "AsyncQueue", "AsyncWatching", "Attribute", "Bound", "Cancelled", "Changed",
+    "Client", "Condition", "ConditionKind", "Consumer", "Contents", "Counts", "Credential",
+    "Description", "DiskFullError", "Endpoint", "Enqueued", "Entry", "EntryKind", "ErrorCode",
+    "Event", "Expired", "Grant", "HeldSnapshot", "IdOutcomes", "Inspected", "Job", "JobError",
+    "JobOutcome", "JobProgress", "KeyItem", "KeyMapping", "KvItem", "Leadership", "LeaseUnderWay",
+    "LeasedMessage", "Limit", "Listed", "Lock", "LockError", "MalformedError", "MemberStatus",
+    "Message", "MessagePage", "Moved", "NO_CONDITION", "NoAnswerError", "NodeStatus", "Outcome",
+    "Overflow", "PeerStatistics", "Purged", "Queue", "QueueSize", "QueueStatistics", "RaftnetError",
+    "Reason", "Receipt", "RefusedError", "Reject", "Retry", "Role", "Schedule", "Setting",
+    "SoftTimeLimit", "StateRefusedError", "Statistics", "Status", "StorageError", "Table",
+    "TokenRow", "Waiter", "Watching", "unwrap_sqs"]
 
 # Pickles of released versions, and their running worker pools, name these modules.
 sys.modules.update({f"{__name__}.{old}": sys.modules[moved.__module__] for old, moved in (

@@ -8,8 +8,8 @@ from typing import Unpack, overload
 
 from raftnet.client.blocking.job import Job
 from raftnet.client.blocking.stream import Stream
-from raftnet.client.calls import (dequeues, enqueues, jobs, leases, queues, receives, schedules,
-                                  topics, workflows)
+from raftnet.client.calls import (cancelling, dequeues, enqueues, jobs, leases, queues, receives,
+                                  schedules, topics, workflows)
 from raftnet.client.calls import messages as by_id
 from raftnet.client.calls.queues import Moved
 from raftnet.client.consumer import Consumer
@@ -316,11 +316,15 @@ class Queue:
 
     # --- single messages: more than 1,000 ids are sent in several requests
 
-    def cancel(self, ids: Iterable[int] | int) -> IdOutcomes:
+    def cancel(self, ids: Iterable[int] | int, *, running: bool = False) -> IdOutcomes:
         """Remove the messages with these ids, unless they are leased. Returns a dict that has
         "cancelled", "leased" or "unknown" for each id. A cancelled job fails with the reason
-        "cancelled", and the next message of its group is delivered."""
-        return self._perform(by_id.cancel(self._caller, self._name, ids))
+        "cancelled", and the next message of its group is delivered.
+
+        With `running`, a leased message has the outcome "stopping": its worker pool stops the job,
+        and then removes it. A workflow's children are cancelled too."""
+        return self._perform(cancelling.cancel_running(self._caller, self.name, ids) if running
+                             else by_id.cancel(self._caller, self._name, ids))
 
     def promote(self, ids: Iterable[int] | int) -> IdOutcomes:
         """End the delay of these messages now. Returns a dict that has "promoted", "ready",

@@ -8,22 +8,22 @@
     resize.enqueue("cat.png", width=80).result(timeout_s=10)
 
 `raftnet work shop:app` runs the tasks, and `with app.testing() as cluster:` tests them without a
-cluster. A task can call step, sleep, receive, gather, then and current; an async task awaits astep,
-asleep, areceive and agather (docs/workflows.md). The modules of this package are internal, except
-`django`.
+cluster. A task can call step, sleep, receive, gather, then, report and current; an async task
+awaits astep, asleep, areceive and agather (docs/workflows.md). The modules of this package are
+internal, except `django`.
 """
 
-from raftnet.client import JobError, Reject, Retry
+from raftnet.client import Cancelled, JobError, Reject, Retry, SoftTimeLimit
 from raftnet.tasks.app import App
 from raftnet.tasks.calls import Call
 from raftnet.tasks.checkpoints import TaskError
 from raftnet.tasks.children import ChildError
 from raftnet.tasks.job import TaskJob
 from raftnet.tasks.run import RunningJob
-from raftnet.tasks.steps import astep, current, step, then
+from raftnet.tasks.steps import astep, current, report, step, then
 from raftnet.tasks.task import AsyncTask, Task
 from raftnet.tasks.waits import agather, areceive, asleep, gather, receive, sleep
 
-__all__ = ["App", "AsyncTask", "Call", "ChildError", "JobError", "Reject", "Retry", "RunningJob",
-           "Task", "TaskError", "TaskJob", "agather", "areceive", "asleep", "astep", "current",
-           "gather", "receive", "sleep", "step", "then"]
+__all__ = ["App", "AsyncTask", "Call", "Cancelled", "ChildError", "JobError", "Reject", "Retry",
+           "RunningJob", "SoftTimeLimit", "Task", "TaskError", "TaskJob", "agather", "areceive",
+           "asleep", "astep", "current", "gather", "receive", "report", "sleep", "step", "then"]

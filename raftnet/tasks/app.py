@@ -1,21 +1,22 @@
 """App: declares tasks, enqueues calls, and runs the messages that a worker pool gives it."""
 
-import asyncio
 import contextlib
 import functools
 import inspect
 import sys
-from collections.abc import Callable, Coroutine, Iterable, Iterator
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from datetime import tzinfo
 from typing import TYPE_CHECKING, Any, ParamSpec, Protocol, TypeVar, Unpack, overload
 
 from raftnet.client import Client, Endpoint, LeasedMessage, MalformedError
 from raftnet.client.core.endpoint import SecretFiles
-from raftnet.client.values.checks import milliseconds, queue_name
+from raftnet.client.values.checks import queue_name
 from raftnet.client.values.times import Time
 from raftnet.client.workers.application import Application
-from raftnet.client.workers.attempts import Policy
+from raftnet.client.workers.attempts import DEFAULT_POLICY, Policy
+from raftnet.client.workers.loops import in_thread
 from raftnet.tasks.calls import (
+    TIME_LIMIT,
     Call,
     Operation,
     TaskOptions,
@@ -27,6 +28,7 @@ from raftnet.tasks.calls import (
 from raftnet.tasks.connection import Connection
 from raftnet.tasks.deployment import Deployment
 from raftnet.tasks.job import TaskJob, apps
+from raftnet.tasks.policies import PolicyOptions, policy_of
 from raftnet.tasks.run import Definition, Hook, Run, active
 from raftnet.tasks.signatures import Signature
 from raftnet.tasks.task import AsyncTask, BaseTask, Task, checked
@@ -37,6 +39,11 @@ if TYPE_CHECKING:
 Parameters = ParamSpec("Parameters")
 Result = TypeVar("Result")
 _KEEP_S = 3600
+_LIMIT_S_MAX = 1e9
+
+
+class _Options(PolicyOptions, TaskOptions):
+    """The options of App.task, except its name."""
 
 
 class _Decorator(Protocol):
@@ -53,12 +60,17 @@ class App(Application):
     `name`: the default queue of its tasks.
     `servers`, `timeout_s`, `secret`: as for Client.
     `around`: each task runs inside the context manager `hook(current())` of each hook.
+    `defaults`: options of `task` for all tasks that do not set them.
     """
 
     def __init__(self, name: str = "default", servers: list[str] | str | Endpoint | None = None,
                  timeout_s: Time | None = None, *, secret: SecretFiles = None,
-                 around: Iterable[Hook] = ()) -> None:
+                 around: Iterable[Hook] = (), defaults: Mapping[str, Any] | None = None) -> None:
         queue_name(name)
+        if not isinstance(defaults, Mapping | None):
+            raise TypeError(f"defaults must be a dict of task options, not {defaults!r:.100}")
+        self._defaults = dict(defaults or {})
+        self._options = {"queue": name, "keep": _KEEP_S} | _split(self._defaults, "defaults")[1]
         self.name, self.around = name, list(around)
         self.__module__ = sys._getframe(1).f_globals.get("__name__", "")    # for pickle
         self._names_cluster = servers is not None or secret is not None
@@ -102,35 +114,31 @@ class App(Application):
     @overload
     def task(self, function: Callable[Parameters, Result], /) -> Task[Parameters, Result]: ...
     @overload
-    def task(self, /, *, name: str | None = None, retries: int | None = None,
-             time_limit: Time | None = None, **options: Unpack[TaskOptions]) -> _Decorator: ...
+    def task(self, /, *, name: str | None = None, **options: Unpack[_Options]) -> _Decorator: ...
 
-    def task(self, function: Any = None, /, *, name: Any = None, retries: Any = None,
-             time_limit: Any = None, **options: Any) -> Any:
+    def task(self, function: Any = None, /, *, name: Any = None, **options: Any) -> Any:
         """Declare a task, as `@app.task` or `@app.task(queue="mail", retries=5)`.
 
         `name`: unique in the app (default: the function's name).
         `retries`: an exception after this many retries makes a dead letter.
-        `time_limit`: replaces the pool's time limit.
+        `attempts`: the task starts at most this many times, whatever ends them.
+        `retry_on`: any exception but these makes a dead letter at once.
+        `backoff`, `backoff_max`: the first and the longest delay of a retry.
+        `time_limit`: replaces the pool's. `soft_limit`: raises SoftTimeLimit inside the task.
         `queue`, `priority`, `ttl`: as for Queue.enqueue. `keep`: how long results are stored.
         """
         if function is None:
-            return functools.partial(self.task, name=name, retries=retries, time_limit=time_limit,
-                                     **options)
-        name = _checked_name(function, name, retries, options)
+            return functools.partial(self.task, name=name, **options)
+        name = _checked_name(function, name)
+        policy, options = _split(self._defaults | options, name)
         if name in self._definitions:
             raise MalformedError(f"two tasks are named {name}: give one of them name=")
-        if time_limit is not None and not milliseconds(time_limit, "time_limit"):
-            raise MalformedError("time_limit must be a time above 0, or None for the pool's limit")
-        definition = Definition(
-            function, Signature(function, name), _is_async(function), Policy(retries),
-            time_limit and milliseconds(time_limit, "time_limit") / 1000)
+        definition = Definition(function, Signature(function, name), _is_async(function), policy)
         task: BaseTask[..., Any] = (AsyncTask if definition.is_async else Task)(
-            self, function, name, definition.signature,
-            {"queue": self.name, "keep": _KEEP_S, **checked(options)})
+            self, function, name, definition.signature, self._options | options)
         self._definitions[name] = definition
         self._task_queues.add(queue := task.options["queue"])
-        if retries:
+        if retries := policy.attempts - 1 if policy.attempts else policy.retries:
             most = self._deployment.most_retries
             most[queue] = max(most.get(queue, (0, "")), (retries, name))
         return task
@@ -202,12 +210,19 @@ class App(Application):
                     "`if TYPE_CHECKING:`")
         self._deployment.apply(self.client, self.queues)
 
-    def describe(self, message: LeasedMessage) -> tuple[str, float | None]:
+    def describe(self, message: LeasedMessage) -> tuple[str, Policy]:
         body = read_body(message.data)
         self._described = message, body     # the job starts next, and need not parse it again
-        name = "" if body is None else body["task"]
-        task = self._definitions.get(name)
-        return name, None if task is None else task.time_limit_s
+        if body is None:
+            return "", DEFAULT_POLICY
+        policy, limit_s = self._policy_of(body), body.get(TIME_LIMIT)
+        if isinstance(limit_s, int | float) and 0 < limit_s < _LIMIT_S_MAX:
+            policy = policy._replace(call_limit_s=float(limit_s))
+        return body["task"], policy
+
+    def _policy_of(self, body: dict[str, Any]) -> Policy:
+        task = self._definitions.get(body["task"])
+        return DEFAULT_POLICY if task is None else task.policy
 
     def __call__(self, message: LeasedMessage) -> object:
         run = self._run_of(message)
@@ -216,7 +231,7 @@ class App(Application):
     async def run_async(self, message: LeasedMessage) -> object:
         run = self._run_of(message)
         return await (run.call_async() if run.task.is_async
-                      else asyncio.to_thread(run.call, self.event_loop))
+                      else in_thread(run.call, self.event_loop))
 
     def _run_of(self, message: LeasedMessage) -> Run:
         (described, body), self._described = self._described, (None, None)
@@ -227,7 +242,7 @@ class App(Application):
         return Run(task, message, body, self.connection, self.around, self._definitions)
 
 
-def _checked_name(function: Any, name: Any, retries: Any, options: dict[str, Any]) -> str:
+def _checked_name(function: Any, name: Any) -> str:
     if not callable(function):
         raise TypeError(f"a task must be a function, not {function!r:.100}: pass options by name, "
                         'as in @app.task(name="mail")')
@@ -236,12 +251,16 @@ def _checked_name(function: Any, name: Any, retries: Any, options: dict[str, Any
         raise TypeError(f"the task {function!r:.100} needs a name: pass name= with a string")
     if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
         raise TypeError(f"{name} is a generator, so a call would not run its body: remove yield")
-    if unknown := options.keys() - TaskOptions.__annotations__.keys():
-        raise TypeError(f"{name}: unknown option {min(unknown)}: a task's options are name, "
-                        f"retries, time_limit, {', '.join(TaskOptions.__annotations__)}")
-    if retries is not None and (type(retries) is not int or retries < 0):
-        raise TypeError(f"{name}: retries must be a non-negative integer, not {retries!r:.100}")
     return name
+
+
+def _split(options: dict[str, Any], owner: str) -> tuple[Policy, dict[str, Any]]:
+    """Check a task's options. Returns those for workers, and those for its calls."""
+    if unknown := options.keys() - _Options.__annotations__.keys():
+        raise TypeError(f"{owner}: unknown option {min(map(str, unknown))}: besides its name, a "
+                        f"task's options are {', '.join(_Options.__annotations__)}")
+    return policy_of(options, owner), checked({name: value for name, value in options.items()
+                                               if name in TaskOptions.__annotations__})
 
 
 def _is_async(function: Any) -> bool:

@@ -21,6 +21,7 @@ Operation = dict[str, Any]      # of Client.execute
 CALLS_MAX = 10_000              # in one transaction
 OPERATIONS_MAX = 990            # leaves room for a job's own operations
 CALLS_LIMIT = "calls_max"       # the `limit` of the error
+TIME_LIMIT = "raftnet_time_limit"       # a field of the message
 
 _NOT_A_TASK = 'the message is not a task: expected JSON such as {"task": "mail", "args": ["ada"]}'
 _DECODER = json.JSONDecoder(parse_float=parse_float)
@@ -43,6 +44,7 @@ class Options(TaskOptions, total=False):
     at: datetime | None
     group: Tag | None
     dedup: Tag | None
+    time_limit: Time | None
 
 
 @dataclass(frozen=True)
@@ -60,6 +62,8 @@ class Call(Generic[Result_co]):
     def body(self, **more: object) -> bytes:
         """Return the message, with these further fields."""
         fields = {"task": self.task, "args": self.args, "kwargs": self.kwargs, **more}
+        if "time_limit" in self.options:
+            fields[TIME_LIMIT] = self.options["time_limit"]
         if self.notes:
             fields[notes.FIELD] = notes.pack(self.notes)
         return dumps({name: value for name, value in fields.items() if value})

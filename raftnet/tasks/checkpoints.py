@@ -30,6 +30,8 @@ from raftnet.client.values.storedsteps import (
     unread_results,
     update,
 )
+from raftnet.client.workers.attempts import Cause
+from raftnet.client.workers.control import control_of
 from raftnet.tasks.calls import OPERATIONS_MAX, Operation
 from raftnet.tasks.parts import Writer, put
 
@@ -37,6 +39,7 @@ DAY_S = 86_400
 DELAY_MAX_S = 30 * DAY_S
 RENEW_S = DAY_S         # keys that do not change are written again after so long
 FULL_WAIT_S = 60.0      # how long a step's result waits for memory, before the step is repeated
+FORGIVEN = "earlier attempts"       # the entry that counts those before the last stored step
 _FULL_PAUSE_S = 0.5
 _CLUSTER_LIMITS = ("keys_max", "dedup_ids_max", "kept_reply_bytes_max")     # not the job's fault
 
@@ -63,7 +66,7 @@ class Checkpoints:
     _writer: Writer         # once the entries are read
 
     def __init__(self, message: LeasedMessage, now: Callable[[], float]) -> None:
-        self.message, self.now = message, now
+        self.message, self.now, self.control = message, now, control_of(message)
         self.keys = JobKeys(message.queue, message.id)
         self.failure: Exception | None = None
         self.inbox: KeyItem | None = None       # as it was last read
@@ -95,7 +98,10 @@ class Checkpoints:
         return self._entries
 
     def _read(self) -> Entries:
-        item, self.inbox = self.request([{"get": self.keys.steps}, {"get": self.keys.inbox}])
+        item, self.inbox, stop = self.request(
+            [{"get": self.keys.steps}, {"get": self.keys.inbox}, {"get": self.keys.stop}])
+        if stop is not None and not stop.value:     # a pool polls before a retry, not after a wait
+            self.control.stop(Cause.CANCELLED)
         try:
             head = Head.decode(item.value) if item else Head()
             parts = list(self.message.client.kv_list(self.keys.part())) if head.parts else []
@@ -109,6 +115,9 @@ class Checkpoints:
             self.execute_all(put(key, value) for key, _, value in parts)
             head = head._replace(written=int(self.now()))
         self._writer = Writer(self.keys, head, entries)
+        if entries.get(FORGIVEN, 0) >= self.message.deliveries:     # a redrive has reset the count
+            del entries[FORGIVEN]
+            self._notes.append({FORGIVEN: None})
         return entries
 
     # --- writing
@@ -132,6 +141,8 @@ class Checkpoints:
     def record(self, changes: Entries) -> None:
         """Store the result of a step. If the nodes' memory is full, wait for room."""
         with self.lock, self.guarded():
+            if self.entries.get(FORGIVEN, 0) != self.message.deliveries - 1:
+                changes = changes | {FORGIVEN: self.message.deliveries - 1}
             end = time.monotonic() + (0 if self.failure else FULL_WAIT_S)
             while True:
                 try:

@@ -27,6 +27,10 @@ class Commits:
         self._store = store
         self._open: dict[str, dict[Any, Callable[[], None]]] = {}   # by entry and connection
 
+    @property
+    def are_open(self) -> bool:
+        return bool(self._open)
+
     @contextlib.contextmanager
     def watching(self, entry: str) -> Iterator[set[Any]]:
         """Run a step, and yield the connections to which it writes in an enclosing transaction."""

@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 
 from raftnet.client import AsyncClient, Client
 from raftnet.client.core.logs import warn
+from raftnet.client.workers.reporting import Report, Reporter
 
 Result = TypeVar("Result")
 _clients = weakref.WeakSet[Client]()
@@ -28,6 +29,7 @@ class Connection:
     def __init__(self, connect: Callable[[], Client]) -> None:
         self._connect = connect
         self._warnings: set[str] = set()
+        self._reporter = Reporter(self.warn_once)
         self._by_loop: dict[asyncio.AbstractEventLoop,
                             tuple[AsyncClient, AsyncGenerator[None, None]]] = {}
 
@@ -45,6 +47,10 @@ class Connection:
         if text not in self._warnings:
             self._warnings.add(text)
             warn(text)
+
+    def report(self, report: Report) -> None:
+        """Store a job's progress in the background."""
+        self._reporter.add(report)
 
     def patience(self, place: str) -> float:
         """Return the share of the usual time for which an await at this place may hold its job."""

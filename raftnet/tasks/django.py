@@ -5,7 +5,6 @@ return value. From its first attempt on, the key `QUEUE/django/ID` has its recor
 fields with the times, workers and errors. A record is written only with the job's lease.
 """
 
-import asyncio
 import contextlib
 import importlib
 import json
@@ -24,15 +23,18 @@ from django.db import connections
 
 from raftnet.client import JobError, LeasedMessage, Outcome
 from raftnet.client.values.checks import milliseconds
-from raftnet.client.values.endings import TASK_CALLERS, is_request
+from raftnet.client.values.endings import TASK_CALLERS, is_request, reason_of
 from raftnet.client.values.receipts import settle
 from raftnet.client.values.storedsteps import KEPT_S
-from raftnet.client.workers.attempts import Cause, Policy, ending_of
+from raftnet.client.workers.attempts import DEFAULT_POLICY, Policy, is_clean_exit
+from raftnet.client.workers.interrupting import interruptibly
+from raftnet.client.workers.loops import in_thread
 from raftnet.errors import MalformedError, RefusedError
 from raftnet.tasks import values
 from raftnet.tasks.app import App
 from raftnet.tasks.calls import Call, Operation, dumps, read_body
-from raftnet.tasks.checkpoints import DELAY_MAX_S
+from raftnet.tasks.checkpoints import DELAY_MAX_S, TaskError
+from raftnet.tasks.policies import PolicyOptions, policy_of
 from raftnet.tasks.run import Definition, Run
 from raftnet.tasks.signatures import Signature
 
@@ -47,7 +49,8 @@ else:
 
 Status = base.TaskResultStatus
 Record = dict[str, Any]
-_DEFAULTS = {"RETRIES": 0, "KEEP": "1d", "MODULES": ()}
+_DEFAULTS: dict[str, Any] = {"KEEP": "1d", "MODULES": ()} | dict.fromkeys(
+    map(str.upper, PolicyOptions.__annotations__))
 _LEVELS = (-50, -10, 0, 1, 10, 50, 100)     # Django's lowest priority in raftnet's levels 1 to 7
 _ERRORS_MAX, _TRACEBACK_MAX = 10, 10_000    # a record must fit into one key
 _UNTYPED = Signature(lambda *args, **kwargs: None, "the task")
@@ -56,20 +59,25 @@ _CALLERS = (*TASK_CALLERS, "django.tasks.", "django.utils.json.", "django_tasks.
 
 
 class Backend(BaseTaskBackend):
-    """The BACKEND of the setting TASKS. Its OPTIONS are RETRIES, KEEP and MODULES."""
+    """The BACKEND of the setting TASKS. docs/django.md lists its OPTIONS."""
 
     supports_defer = supports_async_task = supports_get_result = supports_priority = True
 
     def __init__(self, alias: str, params: dict[str, Any]) -> None:
         super().__init__(alias, params)
         options = _DEFAULTS | self.options
+        if "RETRIES" not in self.options and options["ATTEMPTS"] is None:
+            options["RETRIES"] = 0
         self.retries, self.modules = options["RETRIES"], options["MODULES"]
         self.keep_s = milliseconds(options["KEEP"], f"the option KEEP of TASKS[{alias!r}]") / 1000
-        if (len(options) > len(_DEFAULTS) or type(self.retries) is not int or self.retries < 0
-                or not isinstance(self.modules, list | tuple)):
-            raise ImproperlyConfigured(
-                f"TASKS[{alias!r}] has invalid OPTIONS {self.options!r}: use only RETRIES (an "
-                "integer from 0), KEEP (a time) and MODULES (a list of module names)")
+        invalid = f"TASKS[{alias!r}] has invalid OPTIONS {self.options!r}"
+        if len(options) > len(_DEFAULTS) or not isinstance(self.modules, list | tuple):
+            raise ImproperlyConfigured(f"{invalid}: use only {', '.join(_DEFAULTS)}, with a list "
+                                       "of module names for MODULES")
+        try:
+            self.policy = policy_of({name.lower(): each for name, each in options.items()}, invalid)
+        except (TypeError, MalformedError) as error:
+            raise ImproperlyConfigured(str(error)) from None
 
     def enqueue(self, task: Any, args: Any, kwargs: Any) -> Any:
         self.validate_task(task)
@@ -192,6 +200,10 @@ def _note_error(record: Record, error: BaseException) -> None:
         "traceback": "".join(traceback.format_exception(error))[-_TRACEBACK_MAX:]}][-_ERRORS_MAX:]
 
 
+class _BadResult(TaskError):
+    """The task has finished, but its return value cannot be stored."""
+
+
 class _Delivery:
     """One run of a message. It keeps the record, sends the signals, and settles a failure."""
 
@@ -200,8 +212,9 @@ class _Delivery:
         self._backend, self._key = _backend(self._record), f"{message.queue}/django/{message.id}"
         self._task: Any = None      # stays None if this worker cannot run the message
         self._value = None
-        self._run = Run(Definition(self._perform, _UNTYPED, False), message, body, app.connection,
-                        app.around, {})
+        self._run = Run(Definition(self._perform, _UNTYPED, False, self._backend.policy), message,
+                        body, app.connection, app.around, {})
+        self._run.is_unable = True
 
     def run(self) -> None:
         left_s = (self._record["run_after"] or 0) - app.connection.now()
@@ -211,8 +224,8 @@ class _Delivery:
             return
         try:
             self._run.call()
-        except (Exception, SystemExit) as error:
-            if error is not self._run.store.failure or is_request(error):
+        except BaseException as error:
+            if is_request(error) or not (error is self._run.store.failure or is_clean_exit(error)):
                 self._fail(error)
             raise
         if self._run.with_ack and not self._run.progress.waits:
@@ -228,6 +241,7 @@ class _Delivery:
             record["workers"].append(f"{socket.gethostname()[:50]}:{os.getpid()}")
             self._run.store.execute([self._put(KEPT_S)])
         self._task = task = _task(message.queue, record)
+        self._run.is_unable = False
         if is_new:
             self._send(signals.task_started, Status.RUNNING)
         if task.takes_context:
@@ -235,25 +249,32 @@ class _Delivery:
                     *args)
         try:
             value = (async_to_sync(self._run.loops.supervise)(task.acall(*args, **kwargs))
-                     if iscoroutinefunction(task.func) else task.call(*args, **kwargs))
-            self._value = _plain(value, f"the result of {task.module_path}")
+                     if iscoroutinefunction(task.func)
+                     else interruptibly(task.call, *args, **kwargs))
+        except SystemExit as error:
+            if not (is_clean_exit(error) and self._run.control.is_undisturbed):
+                raise
+            value = None
         except Exception as error:      # noqa: BLE001  # a reason names the first frame's file
             trace = error.__traceback__
             while trace and f"{trace.tb_frame.f_globals.get('__name__')}.".startswith(_CALLERS):
                 trace = trace.tb_next
             raise error.with_traceback(trace)
+        try:
+            self._value = _plain(value, f"the result of {task.module_path}")
+        except (TypeError, ValueError, RecursionError) as error:
+            raise _BadResult(reason_of(error)) from error
         record["ended"] = app.connection.now()
         self._run.with_ack.append(self._put(self._backend.keep_s))
         return self._value
 
     def _fail(self, error: BaseException) -> None:
         message = self._message
-        ending = ending_of(Cause.UNABLE if self._task is None else Cause.RAISED, error,
-                           Policy(self._backend.retries), message.deliveries)
+        ending = self._run.control.ending(message, error)
         if ending.verb == "release" or message.settled or not self._record["attempt"]:
             return
         is_last = ending.verb == "reject"
-        _note_error(self._record, error)
+        _note_error(self._record, isinstance(error, _BadResult) and error.__cause__ or error)
         self._record["ended"] = app.connection.now()
         with contextlib.suppress(RefusedError):     # it is too large, or the lease is lost
             message.client.execute([self._put(self._backend.keep_s if is_last else KEPT_S)],
@@ -287,6 +308,11 @@ class _DjangoApp(App):
         if self._deployment.queues:     # its key is outside the prefix of most tokens
             super().deploy()
 
+    def _policy_of(self, body: dict[str, Any]) -> Policy:
+        with contextlib.suppress(Exception):        # the run raises it again
+            return _backend(_new_record(body)).policy
+        return DEFAULT_POLICY
+
     def __call__(self, message: LeasedMessage) -> object:
         if (body := read_body(message.data)) is None:
             return super().__call__(message)        # which rejects it
@@ -299,7 +325,7 @@ class _DjangoApp(App):
 
     async def run_async(self, message: LeasedMessage) -> object:
         """Run async tasks in a thread too, so that each job has its own database connections."""
-        return await asyncio.to_thread(self, message)
+        return await in_thread(self, message)
 
 
 app = _DjangoApp()

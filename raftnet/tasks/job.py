@@ -62,12 +62,14 @@ class TaskJob(Generic[Result_co]):
         return self._restored(self._data(self._app.connection.client, timeout_s))
 
     def progress(self) -> JobProgress:
-        """Return the attempt and the last failure of a pending job."""
+        """Return the attempt and the last failure of a pending job, whether it is `running`, and
+        the `value` of its newest report."""
         return self._of(self._app.connection.client).progress()
 
-    def cancel(self) -> bool:
-        """Remove the job's message. Returns False if the job is running or has ended."""
-        return self._of(self._app.connection.client).cancel()
+    def cancel(self, *, running: bool = False) -> bool:
+        """Remove the job's message. Returns False if the job has ended, or is running and `running`
+        is false. With `running`, its pool stops it soon, and its children are cancelled too."""
+        return self._of(self._app.connection.client).cancel(running=running)
 
     def send(self, name: str, value: object = None) -> bool:
         """Store an event for the job's `receive`, and wake the job. Returns False if the job has
@@ -89,9 +91,14 @@ class TaskJob(Generic[Result_co]):
         return self._restored(await self._app.connection.awaited(
             lambda client: self._data(client, timeout_s)))
 
-    async def acancel(self) -> bool:
+    async def aprogress(self) -> JobProgress:
+        """`progress` for asyncio."""
+        return await self._app.connection.awaited(lambda client: self._of(client).progress())
+
+    async def acancel(self, *, running: bool = False) -> bool:
         """`cancel` for asyncio."""
-        return await self._app.connection.awaited(lambda client: self._of(client).cancel())
+        return await self._app.connection.awaited(
+            lambda client: self._of(client).cancel(running=running))
 
     def _of(self, client: Client) -> Job:
         return client.queue(self.queue).job(self.id)

@@ -5,6 +5,7 @@ import threading
 from collections.abc import Awaitable
 from typing import Any
 
+from raftnet.client.workers.asyncstop import AsyncStop
 from raftnet.tasks import branches
 from raftnet.tasks.branches import Branches
 from raftnet.tasks.connection import Connection
@@ -47,10 +48,12 @@ class Loops:
         tasks = self._branches[root.get_loop()] = Branches(progress, root)
         token, is_cancelled = branches.current.set(tasks), False
         try:
-            return await function
-        except asyncio.CancelledError:
-            is_cancelled = root.cancelling() > 0 and not tasks.has_left
-            raise
+            with AsyncStop(progress.store.control, root):
+                try:
+                    return await function
+                except asyncio.CancelledError:
+                    is_cancelled = root.cancelling() > 0 and not tasks.has_left
+                    raise
         finally:
             progress.has_returned = True
             if tasks.has_cancelled_root:

@@ -5,6 +5,7 @@ waits, so no request waits. Schedules do not tick, because the leader does that,
 """
 
 import threading
+from collections.abc import Callable
 from typing import Any
 
 from raftnet.client import (
@@ -15,6 +16,7 @@ from raftnet.client import (
     LeasedMessage,
     RaftnetError,
 )
+from raftnet.client.calls import cancelling
 from raftnet.client.calls.steps import Command, Question, result_of
 from raftnet.client.calls.workflows import remove_leftovers
 from raftnet.client.values.receipts import is_acknowledged
@@ -36,6 +38,7 @@ class MemoryClient(Client):
         self._machine = Machine(MachineConfig(), WireConfig())
         self._machine.state_version = STATE_VERSION
         self._applying = threading.Lock()
+        self.after_command: Callable[[], None] | None = None
         self.set_time(1)
 
     @property
@@ -61,6 +64,10 @@ class MemoryClient(Client):
         if is_acknowledged(message):
             self._perform(remove_leftovers(self._caller, message.queue, [message.id]))
 
+    def complete_cancel(self, message: LeasedMessage) -> None:
+        """Remove a cancelled job that has been given back, as a pool does."""
+        self._perform(cancelling.carry_out(self._caller, message.queue, [message.id]))
+
     def _apply(self, time_ms: int, bodies: list[bytes]) -> list[Any]:
         with self._applying:
             batch = commands.encode_batch(max(time_ms, self.time_ms), bodies)
@@ -72,6 +79,8 @@ class MemoryClient(Client):
             raise RaftnetError(f"nothing can arrive while a test waits: {_ADVICE}")
         (reply,) = self._apply(0, [requests.encode_request(requests.NO_SESSION, 1, 0,
                                                            [request.command])])
+        if (after := self.after_command) is not None:
+            after()
         return result_of(request, requests.decode_reply(reply))
 
     def _ask(self, question: Question[Any]) -> Any:

@@ -15,8 +15,15 @@ from dataclasses import dataclass
 from types import CoroutineType
 from typing import TYPE_CHECKING, Any, ClassVar, NoReturn
 
-from raftnet.client import LeasedMessage, Outcome, RaftnetError
-from raftnet.client.values.endings import is_request
+from raftnet.client import (
+    Cancelled,
+    LeasedMessage,
+    Outcome,
+    RaftnetError,
+    Reject,
+    Retry,
+)
+from raftnet.client.values.endings import CANCELLED
 from raftnet.client.values.receipts import settle
 from raftnet.client.values.results import as_json
 from raftnet.client.workers.attempts import (
@@ -26,21 +33,29 @@ from raftnet.client.workers.attempts import (
     ending_of,
     is_clean_exit,
 )
+from raftnet.client.workers.interrupting import interruptibly
+from raftnet.client.workers.reporting import Report
 from raftnet.tasks import children, notes, settling, tracing, wrappers
 from raftnet.tasks.calls import Operation, merged
-from raftnet.tasks.checkpoints import Checkpoints, Leaving, TaskError
+from raftnet.tasks.checkpoints import FORGIVEN, Checkpoints, Leaving, TaskError
 from raftnet.tasks.connection import Connection
 from raftnet.tasks.events import Inbox
 from raftnet.tasks.loops import Loops
-from raftnet.tasks.progress import Progress
+from raftnet.tasks.progress import Pending, Progress, enclosing
 from raftnet.tasks.signatures import Signature
 
 if TYPE_CHECKING:
     from raftnet.tasks.commits import Commits
 
 
+class _WithMessage:
+    """Not a field, so that a job can still be compared, pickled and passed to `asdict`."""
+
+    __slots__ = ("_message",)
+
+
 @dataclass(frozen=True, slots=True)
-class RunningJob:
+class RunningJob(_WithMessage):
     """The result of `current()`. `attempt` starts at 1, and does not count waits. `tick` is the
     planned Unix time if a schedule has enqueued the job."""
 
@@ -50,16 +65,21 @@ class RunningJob:
     attempt: int
     tick: int | None = None
 
+    @property
+    def cancelled(self) -> bool:
+        """Whether the job should stop now: it is cancelled, past a limit, or has lost its lease."""
+        message = getattr(self, "_message", None)
+        return message is not None and message.cancelled
+
 
 @dataclass(frozen=True)
 class Definition:
-    """A task's function and its options for workers. An option that is not set is None."""
+    """A task's function and its options for workers."""
 
     function: Callable[..., Any]
     signature: Signature
     is_async: bool
     policy: Policy = DEFAULT_POLICY
-    time_limit_s: float | None = None
 
 
 UNCOMMITTED = "uncommitted "       # the prefix of an entry; see commits.py
@@ -86,6 +106,10 @@ class Run:
         self.loops = Loops(self.progress, self.inbox, connection)
         self.follow_ups: list[Operation] = []
         self.with_ack: list[Operation] = []
+        self.reported = b""     # the newest value of `report`
+        self.is_unable = False  # while true, an exception is not the task's fault
+        self.control = self.store.control
+        self.control.policy = task.policy
         self._hooks = hooks
         self._commits: Commits | None = None
         self._parent = body["parent"] if isinstance(body.get("parent"), str) else None
@@ -97,8 +121,10 @@ class Run:
     def job(self) -> RunningJob:
         message, tick = self.message, str(self.body.get("tick"))
         is_time = tick.isascii() and tick.isdigit() and len(tick) < 20
-        return RunningJob(self.body["task"], message.id, message.queue, message.deliveries,
-                          int(tick) if is_time else None)
+        job = RunningJob(self.body["task"], message.id, message.queue, message.deliveries,
+                         int(tick) if is_time else None)
+        object.__setattr__(job, "_message", message)
+        return job
 
     def warn_once(self, text: str) -> None:
         """Log a warning about the task's code, once in each worker process."""
@@ -118,6 +144,29 @@ class Run:
             "transaction was rolled back or never reported a commit: move transaction.atomic into "
             "the step, and rename the step to run it again"))
 
+    def before_step(self, is_async: bool = False) -> None:
+        """Leave instead of starting a step, if the job is cancelled or the pool is stopping. A step
+        that cleans up after an exception still runs."""
+        causes, attempts = self.control.causes, self.task.policy.attempts
+        if not causes or sys.exception() is not None:
+            return
+        if Cause.CANCELLED in causes:
+            if not is_async and (error := self.control.take()):
+                raise error
+        elif Cause.SHUTDOWN in causes and not (
+                enclosing.get() or self._commits and self._commits.are_open):
+            if attempts is None:
+                self.progress.waits["shutdown"] = Pending(self.store.now())
+                raise Leaving
+            if self.message.deliveries < attempts:      # its last attempt uses the grace time
+                self.store.fail(Retry(0, ending_of(Cause.SHUTDOWN).reason))
+
+    def _check_attempts(self) -> None:
+        """Reject a job whose last attempt nobody could report."""
+        used = self.message.deliveries - 1
+        if (ending := ending_of(Cause.LOST, None, self.task.policy, used)).verb == "reject":
+            raise Reject(ending.reason)
+
     def call(self, event_loop: Callable[[], asyncio.AbstractEventLoop] | None = None) -> object:
         """Run a plain task. Returns the result if the pool has to acknowledge the message."""
         if self._parent and self._drop_orphan():
@@ -126,16 +175,18 @@ class Run:
         self.in_process.add(self)
         self.loops.thread = threading.get_ident()
         try:
+            if self.message.deliveries > 1:
+                self._check_attempts()
             with self._surroundings():
                 try:
-                    value = self.task.function(*self._args, **self._kwargs)
+                    value = interruptibly(self.task.function, *self._args, **self._kwargs)
                     if type(value) is CoroutineType:    # a plain decorator hides an async function
                         value = _complete(self.loops.supervise(value), event_loop and event_loop())
                 except BaseException as error:  # noqa: BLE001  # raised again unless it is Leaving
                     self._raise_unless_leaving(error)
                 self._raise_failure()
             return self._end(value)
-        except (Exception, SystemExit) as error:
+        except BaseException as error:
             self._fail(error)
             raise
         finally:
@@ -150,15 +201,16 @@ class Run:
         value, token = None, active.set(self)
         self.in_process.add(self)
         try:
+            if self.message.deliveries > 1:
+                self._check_attempts()
             with self._surroundings(), self._stopping():
                 value = await self.loops.supervise(self.task.function(*self._args, **self._kwargs))
             return self._end(value) if self._is_plain else await asyncio.to_thread(self._end, value)
-        except (Exception, SystemExit) as error:
-            await asyncio.to_thread(self._fail, error)
-            raise
-        except asyncio.CancelledError:      # the time limit
-            if self.store.is_used:
-                await asyncio.to_thread(settling.prepare_retry, self.store, self.inbox)
+        except BaseException as error:
+            if self.control.forced and not self.store.is_used:
+                self._fail(error)       # it sends nothing, and thousands may be stopped at once
+            elif not isinstance(error, GeneratorExit):
+                await asyncio.to_thread(self._fail, error)
             raise
         finally:
             self.in_process.discard(self)
@@ -224,17 +276,23 @@ class Run:
                 for entry in self._commits.finish():
                     self.fail_uncommitted(entry)
         if self.progress.waits:
+            if Cause.CANCELLED in self.control.causes:      # short waits could outrun the pool
+                raise Cancelled
             with self._stopping():
                 settling.suspend(self.store, self.inbox, self.progress.waits)
             return None
         result = self._encoded(value) if self.message.is_job else None
+        if self.reported:
+            self.connection.report(Report(self.message, self.reported, is_final=True))
         if self._is_plain:
             return result
         with self._stopping(), self.store.guarded():
             request = children.take_request(self.message) if self._parent else []
+            stale = [] if self.reported or not self.store.is_used else [
+                {"delete": self.store.keys.progress}]       # of an earlier run
             found = settling.succeed(self.store, self.inbox, [
                 *request, {"ack": self.message, "result": result}, *self.with_ack,
-                *merged(self.follow_ups)])
+                *merged(self.follow_ups), *stale])
             children.wake(self.message, found[0] if request else None)
         return None
 
@@ -252,23 +310,28 @@ class Run:
         return result
 
     def _fail(self, error: BaseException) -> None:
-        """Make the job a dead letter after its last retry, and wake the parent of a dead child. In
-        all other cases, and if a request fails here, the pool settles the message."""
+        """Note the facts that decide how the attempt ends. A child settles its message itself, to
+        wake its parent if it is dead. Otherwise, and if a request fails here, the pool does."""
         message = self.message
+        self.control.is_own_fault = not (error is self.store.failure or self.is_unable
+                                         or wrappers.is_refused_call(self.task.function, error))
         if message.settled or is_clean_exit(error):
             return
         if self._commits is not None:
             self._commits.finish()      # the job keeps its own reason, and a retry finds the entry
+        if 0 < (self.task.policy.retries or 0) < message.deliveries and not self.control.forced:
+            with contextlib.suppress(Leaving):
+                self.control.forgiven = self.store.entries.get(FORGIVEN, 0)
         settling.prepare_retry(self.store, self.inbox)
-        unable = error is self.store.failure or wrappers.is_refused_call(self.task.function, error)
-        ending = ending_of(Cause.UNABLE if unable else Cause.RAISED, error, self.task.policy,
-                           message.deliveries)
-        is_last = ending.verb == "reject" and not is_request(error)
-        if ending.verb == "release" or not (is_last or self._parent):
+        ending = self.control.ending(message, error)
+        if self.reported and (ending == CANCELLED or ending.verb == "reject"):
+            self.connection.report(Report(message, self.reported, is_final=True))
+        # A stopped job keeps its lease until its threads and processes have ended.
+        if ending.verb == "release" or not self._parent or self.control.forced:
             return
         with contextlib.suppress(RaftnetError):
             outcome = settle(message, ending)
-            if self._parent and outcome == Outcome.DEAD_LETTERED:
+            if outcome == Outcome.DEAD_LETTERED:
                 children.wake(message, message.client.execute(children.take_request(message))[0])
 
 

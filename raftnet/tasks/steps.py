@@ -1,5 +1,6 @@
-"""The functions that a running task can call without waiting: step, then and current."""
+"""The functions that a running task can call without waiting: step, then, report and current."""
 
+import contextlib
 import inspect
 import threading
 from collections.abc import Awaitable, Callable, Iterable
@@ -7,6 +8,8 @@ from typing import Any, ParamSpec, TypeVar
 
 from raftnet.client import RefusedError
 from raftnet.client.values.storedsteps import VALUE_BYTES_MAX, Entries
+from raftnet.client.workers import reporting
+from raftnet.client.workers.interrupting import interruptibly
 from raftnet.tasks import notes, parts, values
 from raftnet.tasks.calls import CALLS_LIMIT, Call, dumps, listed
 from raftnet.tasks.checkpoints import Leaving, TaskError
@@ -33,8 +36,21 @@ def running() -> Run:
 
 
 def current() -> RunningJob:
-    """Return the running job's `task`, `id`, `queue`, `attempt` and `tick`."""
+    """Return the running job's `task`, `id`, `queue`, `attempt`, `tick` and `cancelled`."""
     return running().job
+
+
+def report(value: object) -> None:
+    """Publish a JSON value of up to 1 KiB as `job.progress().value`. This never blocks or raises,
+    and does nothing outside a job."""
+    if (run := active.get()) is None:
+        return
+    with contextlib.suppress(Exception):
+        if len(data := dumps(value)) <= reporting.BYTES_MAX:
+            run.reported = data
+            return run.connection.report(reporting.Report(run.message, data))
+    run.warn_once("report() ignores a value that is not JSON or exceeds 1 KiB: pass a number, or a "
+                  "small dict of numbers and strings")
 
 
 def then(*calls: Call[Any]) -> None:
@@ -66,9 +82,10 @@ def step(name: str, function: Callable[Parameters, Result], /, *args: Parameters
         annotation, mark = result_annotation(function), UNCOMMITTED + name
         if key not in run.store.entries:
             _check_function("step", name, function)
+            run.before_step()
             with run.progress.step(key) as running_step:
                 with run.watching_commits(mark) as uncommitted:
-                    value = function(*args, **kwargs)
+                    value = interruptibly(function, *args, **kwargs)
                     changes = _changes(run, running_step, name, annotation, value)
                 run.store.record(changes | ({mark: True} if uncommitted else {}))
         elif mark in run.store.entries:
@@ -86,6 +103,7 @@ async def astep(name: str, function: Callable[Parameters, Awaitable[Result]], /,
         await scheduler.turn(key)
         if key not in store.entries:
             _check_function("astep", name, function)
+            run.before_step(is_async=True)
             async with scheduler.step(key) as running_step:
                 try:
                     found = function(*args, **kwargs)

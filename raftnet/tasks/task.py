@@ -11,6 +11,7 @@ from raftnet.client.values.checks import milliseconds, queue_name
 from raftnet.tasks import tracing
 from raftnet.tasks.calls import Call, Options
 from raftnet.tasks.job import Connected, TaskJob, missing_attribute
+from raftnet.tasks.policies import limit_of
 from raftnet.tasks.signatures import Signature
 
 Parameters = ParamSpec("Parameters")
@@ -36,8 +37,8 @@ class BaseTask(Generic[Parameters, Result]):
             "apply_async": "using(...).enqueue(...)", "AsyncResult": "job(id)"})
 
     def using(self, **options: Unpack[Options]) -> Self:
-        """Return the same task with other options: queue, priority, ttl, keep, delay or at, group
-        and dedup."""
+        """Return the same task with other options: queue, priority, ttl, keep, delay or at, group,
+        dedup, and a time_limit that is shorter than the task's or the pool's."""
         other = copy.copy(self)
         other.options = self.options | (changed := checked(options))
         if "delay" in changed:
@@ -106,6 +107,8 @@ def checked(options: Mapping[str, Any]) -> dict[str, Any]:
                               and at.utcoffset() is not None):
         raise TypeError(f"at must be a datetime with a time zone, not {found['at']!r:.100}: add "
                         "one with tzinfo=, or call .astimezone() if it is local time")
+    if "time_limit" in found:
+        found["time_limit"] = limit_of(found, "time_limit")
     if "queue" in found:
         queue_name(found["queue"])
     return found | {name: milliseconds(found[name], name) / 1000

@@ -4,19 +4,24 @@ import asyncio
 import contextlib
 import contextvars
 import inspect
+import threading
 import time as wall
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, TypeVar
 
-from raftnet.client import Client, LeasedMessage, Listed
+from raftnet.client import Cancelled, Client, LeasedMessage, Listed, MalformedError
 from raftnet.client.values.checks import milliseconds
-from raftnet.client.values.endings import ACK, is_request
+from raftnet.client.values.endings import ACK, CANCELLED, is_request
 from raftnet.client.values.receipts import settle
+from raftnet.client.values.storedsteps import JobKeys
 from raftnet.client.values.times import Time
+from raftnet.client.workers import reporting
 from raftnet.client.workers.application import Application
-from raftnet.client.workers.attempts import Cause, ending_of, is_clean_exit
+from raftnet.client.workers.attempts import Cause, is_clean_exit
+from raftnet.client.workers.control import control_of
+from raftnet.client.workers.interrupting import Interrupter
 from raftnet.tasks.calls import Call, read_body
 from raftnet.tasks.checkpoints import TaskError
 from raftnet.tasks.connection import Connection
@@ -24,6 +29,7 @@ from raftnet.tasks.memory import MemoryClient
 
 Result = TypeVar("Result")
 _LEASE_S = 60
+_FAILURES = (Exception, SystemExit, Cancelled, asyncio.CancelledError)
 _ALL = 0xFFFF_FFFF
 
 
@@ -45,6 +51,9 @@ class TestCluster(Connection):
 
     def event_loop(self) -> asyncio.AbstractEventLoop:
         return self._loop.get_loop()
+
+    def report(self, report: reporting.Report) -> None:
+        reporting.write([report])
 
     def patience(self, place: str) -> float:
         """A heartbeat beside a sleep of a week would otherwise cost a test more than an hour."""
@@ -105,20 +114,50 @@ class TestCluster(Connection):
         return found
 
     def _run_job(self, message: LeasedMessage, raises: bool) -> None:
+        control = control_of(message)
         try:
-            value = self._app(message)
-            if inspect.iscoroutine(value):
-                value = self._loop.run(value, context=contextvars.copy_context())
-        except (Exception, SystemExit) as error:
-            ending = ending_of(Cause.RETURNED if is_clean_exit(error) else Cause.RAISED, error)
+            with self._stoppable(message):
+                value = self._app(message)
+                if inspect.iscoroutine(value):
+                    value = self._loop.run(value, context=contextvars.copy_context())
+        except BaseException as error:
+            ending = control.ending(message, error)
+            ending = ACK if is_clean_exit(error) and ending != CANCELLED else ending
             if not message.settled:
                 settle(message, ending)
-            if raises and ending != ACK and (isinstance(error, TaskError) or not is_request(error)):
+            if not isinstance(error, _FAILURES):        # Ctrl-C, or pytest.fail
+                raise
+            if raises and ending not in (ACK, CANCELLED) and (isinstance(error, TaskError)
+                                                              or not is_request(error)):
                 raise
         else:
             if not message.settled:
                 message.ack(value)
+        if Cause.CANCELLED in control.causes:
+            self._memory.complete_cancel(message)
         self._memory.sweep(message)
+
+    @contextlib.contextmanager
+    def _stoppable(self, message: LeasedMessage) -> Iterator[None]:
+        """Stop the job when it is cancelled, and at its soft limit in real time."""
+        control, key = control_of(message), JobKeys(message.queue, message.id).stop
+
+        def poll() -> None:
+            with contextlib.suppress(MalformedError):       # the queue's name is too long
+                if self._memory.kv_get(key) is not None:
+                    control.stop(Cause.CANCELLED)
+
+        with contextlib.ExitStack() as stack:
+            if threading.current_thread() is threading.main_thread():
+                interrupter = stack.enter_context(contextlib.closing(Interrupter()))
+                interrupter.begin(control)
+                stack.callback(interrupter.end, control)
+            if soft_s := self._app.describe(message)[1].soft_limit_s:
+                (timer := threading.Timer(soft_s, control.stop, [Cause.SOFT_LIMIT])).start()
+                stack.callback(timer.cancel)
+            stack.callback(setattr, self._memory, "after_command", self._memory.after_command)
+            self._memory.after_command = poll
+            yield
 
 
 def _calls(messages: list[Listed]) -> list[Call[Any]]:

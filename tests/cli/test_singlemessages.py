@@ -213,6 +213,12 @@ class ChangeTest(MessagesCase):
         self.assertEqual((status, out), (1, "1 leased\n4 unknown\n6 cancelled\n"))
         self.assertRegex(err, "^.*1 of 3 messages is leased: .*\n.*1 of 3 messages is unknown.*\n$")
 
+    def test_cancel_running(self):
+        self.fill()
+        self.assertIn("`cancel --running` stops", self.typed("cancel 1")[2])
+        self.assertEqual(self.typed("cancel --running 1 4"), (0, "1 stopping\n4 cancelled\n", ""))
+        self.assertEqual(self.typed("cancel --running 4")[:2], (1, "4 unknown\n"))
+
     def test_promote(self):
         self.fill()
         self.assertEqual(self.typed("promote 6"), (0, "6 promoted\n", ""))

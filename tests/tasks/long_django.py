@@ -138,9 +138,10 @@ class Cases:
     def test_other_endings(self):
         self.assertEqual(self.finished(tasks.end.enqueue("retry")).return_value, "again")
         self.assert_notes(*SUCCESS, "started RUNNING")
+        self.assertIsNotNone(self.finished(tasks.end.enqueue("exit")).finished_at)
+        self.assert_notes(*SUCCESS)
         for how, backend, error in (("reject", "retrying", "Reject"), ("large", "retrying", "Task"),
-                                    ("exit", "default", "SystemExit"),
-                                    ("object", "default", "TypeError")):
+                                    ("object", "retrying", "TypeError")):
             result = self.finished(tasks.end.using(backend=backend).enqueue(how), "FAILED")
             self.assertIn(error, result.errors[0].exception_class.__name__)
             self.assert_notes(*FAILURE)

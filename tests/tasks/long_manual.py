@@ -1,4 +1,4 @@
-"""The programs of tasks.md and workflows.md, with FastAPI, Pillow, pytest and OpenTelemetry.
+"""The programs of tasks.md, workflows.md and stopping.md, with FastAPI, pytest and more.
 
     python -m unittest tests.tasks.long_manual
 """
@@ -17,7 +17,8 @@ from tests.documents.terminal import Terminal
 from tests.systems.long_frameworks import LIMIT_S, WORK, ProjectCase
 from tools.processes import HOST, wait_until
 
-BLOCKS = [*blocks.read("raftnet/docs/tasks.md"), *blocks.read("raftnet/docs/workflows.md")]
+BLOCKS = [block for name in ("tasks", "workflows", "stopping")
+          for block in blocks.read(f"raftnet/docs/{name}.md")]
 FILES = {name[1]: block.text for block in BLOCKS if (name := re.match(r"# (\w+\.py)", block.text))}
 ORDER = """
 import pathlib, shop
@@ -30,6 +31,19 @@ with TestClient(shop.api) as web:
     shop.checkout.job(id).result(100)
     print(web.get(f"/orders/{id}").json())
 print(shop.report.enqueue().result(100))
+"""
+EXPORT = """
+import exports, re
+from fastapi.testclient import TestClient
+from tools.processes import wait_until
+with TestClient(exports.api) as web:
+    def shows(url, pattern):
+        wait_until(lambda: re.search(pattern, web.get(url).text, re.S), 60, pattern)
+    shows(web.post("/exports?rows=2").url, "value=1.0.*done")
+    shows(url := web.post("/exports?rows=10000").url, "value=0.0*[1-9].*pending.*<button>")
+    web.post(url)
+    shows(url, "failed")
+    exports.export.job(url.path.split("/")[-1]).result()
 """
 TRACED = """
 from opentelemetry import trace
@@ -122,6 +136,11 @@ class ManualTest(ProjectCase):
         for line in (r"shop: checkout, message \d+, attempt 1, \S+ s: waiting", "failed jobs: 0",
                      r"mail_receipt, .* retry in .*SMTPConnectError.*from shop.py:\d+\)"):
             self.assertRegex(log, line)
+
+    def test_the_export_shows_its_progress_and_is_cancelled(self):
+        self.assertLessEqual(len(FILES["exports.py"].splitlines()), 25)
+        self.start_pool("exports:app", self.folder, self.variables)
+        self.assertIn("failed: 'cancelled'", self.python("-c", EXPORT, status=1).stderr)
 
     def test_the_other_examples(self):
         terminal = self.enterContext(Terminal())

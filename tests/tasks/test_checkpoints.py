@@ -52,7 +52,7 @@ class FaultCase(AppCase):
     def run_until_killed(self, at):
         """Kill the worker before that command, and return whether it got so far."""
         def kill(number):
-            if number == at:
+            if number >= at:
                 raise Killed
 
         counter = itertools.count(1)

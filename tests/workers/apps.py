@@ -12,6 +12,7 @@ import time
 from raftnet.client import ErrorCode, RefusedError
 from raftnet.client.core.endpoint import endpoint_of
 from raftnet.client.workers.application import Application
+from raftnet.client.workers.attempts import Policy
 
 MEETING = 40        # more than asyncio's default executor has threads
 _meeting = threading.Barrier(MEETING)
@@ -44,7 +45,8 @@ class Shop(Application):
         self.client.queue("deployed").enqueue("")
 
     def describe(self, message):
-        return tuple(message.json()[:2])
+        name, limit_s, _ = message.json()
+        return name, Policy(time_limit_s=limit_s)
 
     def __call__(self, message):
         return globals()[message.json()[2]](message)

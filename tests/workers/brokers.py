@@ -33,7 +33,7 @@ class BrokerCase(PoolCase):
         """Let a new core lease `capacity` messages."""
         connection = Cluster(self.client, mock.Mock())
         self.addCleanup(lambda: self.runner.run(connection.close()))
-        self.core = PoolCore(Settings(list(queues), 1, 1, 1, 60, None, burst), connection)
+        self.core = PoolCore(Settings(list(queues), 1, 1, 1, 60, None, burst, 8), connection)
         self.broker = Broker(self.core, connection, mock.Mock(), lambda: 0.0)
         self.capacity, self.core.capacity = capacity, lambda: self.capacity
         self._refill = functools.partial(self.core.leasing.refill, now=0.0)

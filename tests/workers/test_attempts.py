@@ -2,7 +2,7 @@
 
 import unittest
 
-from raftnet.client import ErrorCode, RefusedError, Reject, Retry
+from raftnet.client import ErrorCode, RefusedError, Reject, Retry, SoftTimeLimit
 from raftnet.client.workers.attempts import Cause, Policy, ending_of
 
 BACKOFF, AT_ONCE, DEAD, FREE = ("nack", None), ("nack", 0), ("reject", 0), ("release", 0)
@@ -20,6 +20,10 @@ TABLE = [(Cause.RETURNED, None, ("ack", 0), None),
          (Cause.SHUTDOWN, None, AT_ONCE, None),
          (Cause.INTERRUPTED, None, AT_ONCE, None),
          (Cause.BYSTANDER, None, FREE, None),
+         (Cause.BESIDE_CANCELLED, None, FREE, None),
+         (Cause.CANCELLED, ValueError(), ("release", 60), None),
+         (Cause.SOFT_LIMIT, SoftTimeLimit(), BACKOFF, DEAD),
+         (Cause.LOST, None, AT_ONCE, None),
          (Cause.NOT_STARTED, None, FREE, None)]
 
 

@@ -23,7 +23,7 @@ class CoreCase(unittest.TestCase):
     def begin(self, queues, concurrency=1, time_limit_s=None):
         """Lease a message for each letter of `queues`. Each queue has its own shard."""
         self.core = PoolCore(
-            Settings(sorted(set(queues)), 1, concurrency, len(queues), 30, time_limit_s, False),
+            Settings(sorted(set(queues)), 1, concurrency, len(queues), 30, time_limit_s, False, 8),
             SimpleNamespace(is_sharded=True, shard_of=ord))
         self.core.completed = len(queues)
         self.worker, self.now, self.actions, self.jobs = Worker(math.inf), 100.0, [], []

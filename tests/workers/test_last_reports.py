@@ -25,8 +25,8 @@ class LastReports(unittest.TestCase):
         async def run():
             startup = Startup("tests.workers.test_last_reports:job", None, 1, None,
                               Program([], {}), Endpoint(("127.0.0.1:1",)), None)    # not used
-            driver = Driver(Settings(["jobs"], 1, 3, 1, 60, None, False), mock.Mock(), mock.Mock(),
-                            False, self.fail)
+            driver = Driver(Settings(["jobs"], 1, 3, 1, 60, None, False, 8), mock.Mock(),
+                            mock.Mock(), False, self.fail)
             driver._perform = mock.AsyncMock()
             process = WorkerProcess(startup, math.inf, driver.on_report)
             await process.start()

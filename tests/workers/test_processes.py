@@ -66,10 +66,6 @@ class Startup(ProgramCase):
                 r"framework is not ready \(.*needs_setup.py, line 10\); .*--setup django:setup")):
             self.burst(function=needs_setup.job)
 
-    def test_concurrency_needs_an_async_function(self):
-        with self.assertRaisesRegex(MalformedError, "needs an async function, but run is not one"):
-            self.burst(concurrency=2)
-
     def test_a_function_with_two_parameters_is_refused_before_it_uses_an_attempt(self):
         with self.assertRaisesRegex(MalformedError, "^report is called with one argument.*'value'"):
             self.burst("a", function="report")

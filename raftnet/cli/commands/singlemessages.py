@@ -14,7 +14,7 @@ from raftnet.client.core.resume import is_of
 from raftnet.client.values.checks import queue_name, to_bytes
 from raftnet.client.values.messages import IdOutcomes
 from raftnet.config import MachineConfig
-from raftnet.errors import NoAnswerError, RaftnetError, RefusedError
+from raftnet.errors import MalformedError, NoAnswerError, RaftnetError, RefusedError
 from raftnet.input.shellwords import queue_option
 from raftnet.report.jsonforms import id_outcome_objects
 from raftnet.wire.messagecommands import encode_cancel_messages, encode_promote
@@ -26,8 +26,8 @@ _IDS = argument("ids", metavar="ID", nargs="+", type=kinds.message_id,
                 help="a message id, as printed by enqueue and inspect, a receipt, or an SQS "
                 "MessageId")
 _MEANINGS = {
-    "leased": "in flight; try again after a nack or the end of the lease (`leases` shows the "
-              "consumer)",
+    "leased": "in flight (`leases` shows the consumer); `cancel --running` stops the job of a "
+              "worker pool",
     "ready": "only delayed messages can be promoted",
     "behind": "waiting for an earlier message of the same group, which must finish or be cancelled "
               "first"}
@@ -40,11 +40,16 @@ _MEANINGS = {
     'with a stored result fails with the reason "cancelled". The group of a cancelled message '
     "continues. To delete dead letters, select the dead-letter queue with -q.",
     QUEUE, _IDS, resume_option(),
-    examples=("cancel -q jobs 4 7", "cancel -q jobs.dead 12"))
+    argument("--running", action="store_true", help="also stop jobs that are running in a worker "
+             "pool, which have the outcome stopping, and cancel the children of workflows"),
+    examples=("cancel -q jobs 4 7", "cancel -q jobs --running 9", "cancel -q jobs.dead 12"))
 def cancel(client: Client, arguments: argparse.Namespace, output: Output) -> int:
-    """Remove messages that are not leased."""
-    return _change(client, arguments, output, client.queue(arguments.queue).cancel,
-                   encode_cancel_messages)
+    """Remove messages, or ask their pools to stop them."""
+    queue = client.queue(arguments.queue)
+    if arguments.running and arguments.resume is not None:
+        raise MalformedError("cancel --running is safe to repeat: run it again without --resume")
+    return _change(client, arguments, output,
+                   lambda ids: queue.cancel(ids, running=arguments.running), encode_cancel_messages)
 
 
 @COMMANDS.add(
@@ -86,6 +91,8 @@ def _change(client: Client, arguments: argparse.Namespace, output: Output,
         listed.end()
     output.printed_token = client.resume_token
     _explain(client, arguments.queue, outcomes, output)
+    if vars(arguments).get("running") and "unknown" in outcomes.values():
+        output.say("if a pool still runs the job of such a message, it stops that job now")
     return REFUSED if outcomes.failed else DONE
 
 

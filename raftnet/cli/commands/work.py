@@ -36,7 +36,7 @@ COMMANDS = Commands()
     argument("--processes", metavar="N", type=kinds.positive, default=4,
              help="number of worker processes (default: 4)"),
     argument("--concurrency", metavar="N", type=kinds.positive, default=1, help="number of jobs "
-             "that each process runs at once; needs an async function or an app (default: 1)"),
+             "that each process runs at once; plain functions then run in threads (default: 1)"),
     argument("--time-limit", metavar="TIME", type=kinds.duration, help="stop a job that runs "
              "longer, with everything that it started, and retry it; this differs from --timeout, "
              "which limits only the wait for the cluster's replies; a task's own time_limit "
@@ -59,7 +59,7 @@ COMMANDS = Commands()
              "1)"),
     argument("--grace", metavar="TIME", type=kinds.wait, default=8.0, help="time that running jobs "
              "get to finish at shutdown; after that, they are stopped and their messages are "
-             "returned to the queue (default: 8s)"),
+             "returned to the queue; a cancelled job gets the same time to stop (default: 8s)"),
     argument("--no-tracebacks", action="store_true", help="do not store the tracebacks of failed "
              "jobs in the cluster, where `inspect --id` and the dashboard show them; they may "
              "contain your users' data"),

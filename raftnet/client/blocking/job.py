@@ -28,16 +28,17 @@ class Job(JobBase):
         return self._client._perform(self._outcome(timeout_s))
 
     def progress(self) -> JobProgress:
-        """Return the attempt and the last failure of a pending job. The values are empty if it has
-        ended, or if the cluster does not answer within a second."""
-        return self._client._perform(self._progress())
+        """Return the attempt and the last failure of a pending job, and its task's newest report.
+        All are empty if the cluster does not answer within a second."""
+        return self._client._perform(self._progress_with_value())
 
     def send(self, name: str, value: object = None) -> bool:
         """Store an event for the `receive` of the job's task: a JSON value, or its encoded bytes.
         Returns False if the job has ended, already has this event, or has stored its timeout."""
         return self._client._perform(self._send(name, value, os.urandom(8).hex()))
 
-    def cancel(self) -> bool:
+    def cancel(self, *, running: bool = False) -> bool:
         """Remove the job's message, so that the job fails with the reason "cancelled". Returns
-        False, and changes nothing, if the job is running or has ended."""
-        return self._client._perform(self._cancel())
+        False if the job has ended, or is running and `running` is false. With `running`, its worker
+        pool stops it soon after this returns, and a workflow's children are cancelled too."""
+        return self._client._perform(self._cancel(running))

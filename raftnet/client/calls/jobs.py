@@ -1,10 +1,11 @@
 """Jobs: submitting one, and waiting for its result."""
 
+import contextlib
 import math
 from collections.abc import Callable
 from typing import Any
 
-from raftnet.client.calls import enqueues, keys, messages, workflows
+from raftnet.client.calls import cancelling, enqueues, keys, messages, workflows
 from raftnet.client.calls.state import CallerState
 from raftnet.client.calls.steps import Command, Question, Steps
 from raftnet.client.core.clocks import clock
@@ -19,7 +20,13 @@ from raftnet.client.values.results import (
 )
 from raftnet.client.values.storedsteps import JobKeys
 from raftnet.client.values.times import Time
-from raftnet.errors import JobError, MalformedError, NoAnswerError, RefusedError
+from raftnet.errors import (
+    JobError,
+    MalformedError,
+    NoAnswerError,
+    RaftnetError,
+    RefusedError,
+)
 from raftnet.wire import jobs, listings
 from raftnet.wire.frames import Kind
 from raftnet.wire.watches import WatchWhat, encode_watch
@@ -87,7 +94,21 @@ class JobBase:
                 query, wait_s=min(_PROGRESS_S - self._client.timeout_s, 0.0))
         except (NoAnswerError, RefusedError):
             return JobProgress()
-        return JobProgress.of(page.messages[0], page.now_ms) if page.messages else JobProgress()
+        if not page.messages:
+            return JobProgress()
+        progress = JobProgress.of(page.messages[0], page.now_ms)
+        progress.running = page.messages[0].state == "leased"
+        return progress
+
+    def _progress_with_value(self) -> Steps[JobProgress]:
+        end = clock() + _PROGRESS_S
+        progress = yield from self._progress()
+        with contextlib.suppress(RaftnetError, LookupError, TypeError):     # or a foreign value
+            get = keys.get(JobKeys(self._queue, self.id).progress, None)
+            if (left_s := end - clock()) > 0 and (item := (
+                    yield get._replace(wait_s=min(left_s - self._client.timeout_s, 0.0)))):
+                progress.value = item.json()["value"]
+        return progress
 
     def _send(self, name: str, value: object, nonce: str) -> Steps[bool]:
         data = message_data(value if isinstance(value, bytes) else json_data(None, value), "event")
@@ -96,8 +117,10 @@ class JobBase:
         return workflows.send_event(self._client._caller, JobKeys(self._queue, self.id), name, data,
                                     nonce)
 
-    def _cancel(self) -> Steps[bool]:
-        return not (yield from messages.cancel(self._client._caller, self._name, self.id)).failed
+    def _cancel(self, running: bool) -> Steps[bool]:
+        caller = self._client._caller
+        return not (yield from cancelling.cancel_running(caller, self._queue, self.id) if running
+                    else messages.cancel(caller, self._name, self.id)).failed
 
 
 def _read_with_index(key: bytes) -> Question[tuple[JobOutcome, int | None]]:

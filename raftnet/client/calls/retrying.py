@@ -30,6 +30,12 @@ def is_transient(error: NoAnswerError | RefusedError) -> bool:
             or error.limit in _TRANSIENT_LIMITS)
 
 
+def may_heal(error: Exception) -> bool:
+    """Return whether a failed request may succeed later."""
+    return isinstance(error, NoAnswerError) or (isinstance(error, RefusedError)
+                                                and is_transient(error))
+
+
 class RetryRule:
     """The retries of one pool or loop. `say` gets a line about each problem."""
 

@@ -3,6 +3,7 @@ has left, and moving it to another queue (docs/internals/workflows.md)."""
 
 import contextlib
 from collections.abc import Iterable, Sequence
+from typing import Any
 
 from raftnet.client.calls import keys, messages, queues
 from raftnet.client.calls.execute import execute
@@ -63,21 +64,25 @@ def send_event(caller: CallerState, job: JobKeys, name: str, data: bytes,
 def remove_leftovers(caller: CallerState, queue: str, ids: Sequence[int]) -> Steps[None]:
     """Delete the steps and events of jobs that have been acknowledged."""
     jobs = [JobKeys(queue, id) for id in ids]
-    found = yield from _existing(caller, [job.steps for job in jobs])
-    found |= yield from _existing(caller, [job.inbox for job in jobs])
+    found = yield from existing(caller, [job.steps for job in jobs])
+    found |= yield from existing(caller, [job.inbox for job in jobs])
     for job in jobs:
         if job.steps not in found and job.inbox not in found:
             continue
         yield from execute(caller, [{"delete": job.inbox}], None)       # first: it stops senders
         item = yield keys.get(job.steps, None)
-        parts = yield from _listed(job.part())
-        events = yield from _listed(f"{job.inbox}/")
+        parts = yield from listed(job.part())
+        events = yield from listed(f"{job.inbox}/")
         names: list[str | bytes] = [job.steps, *(key for key, _, _ in parts + events)]
         with contextlib.suppress(ValueError):
             names += unread_results(Head.decode(item.value).entries(parts)) if item else []
-        for at in range(0, len(names), _OPERATIONS_MAX):
-            yield from execute(
-                caller, [{"delete": name} for name in names[at:at + _OPERATIONS_MAX]], None)
+        yield from execute_all(caller, [{"delete": name} for name in names])
+
+
+def execute_all(caller: CallerState, operations: list[Any]) -> Steps[None]:
+    """Run any number of small operations, in several transactions if necessary."""
+    for at in range(0, len(operations), _OPERATIONS_MAX):
+        yield from execute(caller, operations[at:at + _OPERATIONS_MAX], None)
 
 
 def redrive(caller: CallerState, queue: bytes, to: str, limit: int | None,
@@ -116,8 +121,10 @@ def _may_lose_steps(queue: bytes, to: bytes) -> Steps[bool]:
     return False
 
 
-def _existing(caller: CallerState, names: list[str]) -> Steps[set[str]]:
+def existing(caller: CallerState, names: list[str]) -> Steps[set[str]]:
     """Return the keys that exist. If few keys lie in their range, that needs no transaction."""
+    if not names:
+        return set()
     first, last = to_bytes(min(names)), to_bytes(max(names))
     shared = max(size for size in range(len(first) + 1) if last.startswith(first[:size]))
     more, items = yield keys.page(first[:shared], first[:-1], _FEW, None)
@@ -138,7 +145,8 @@ def _read_each(caller: CallerState, names: list[str]) -> Steps[set[str]]:
     return some | (yield from _read_each(caller, names[half:]))
 
 
-def _listed(prefix: str) -> Steps[list[tuple[bytes, int, bytes]]]:
+def listed(prefix: str | bytes) -> Steps[list[tuple[bytes, int, bytes]]]:
+    """Return all keys with the prefix, each with its version and value."""
     found: list[tuple[bytes, int, bytes]] = []
     more = True
     while more:

@@ -157,6 +157,11 @@ class Nodes:
     def not_reached(self, address: str, why: str) -> bool:
         """Record a failed dial, and return whether all known nodes are unreachable."""
         self._unreached[address] = why
+        return self.is_unreachable
+
+    @property
+    def is_unreachable(self) -> bool:
+        """Whether the last dial of every known node has failed."""
         return all(each in self._unreached for each in self.servers + self.learned)
 
     def why_unreached(self) -> str:

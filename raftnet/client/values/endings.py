@@ -1,4 +1,4 @@
-"""Reject and Retry, and the rule that decides how a message is settled after its job."""
+"""The exceptions that end a job, and how a message is settled after an exception."""
 
 import contextlib
 import os
@@ -52,6 +52,15 @@ class Retry(Exception):
             self.delay_s = bounded_milliseconds(delay_s, "delay_s", "delay_ms_max") / 1000
 
 
+class Cancelled(BaseException):
+    """Raised inside a job that is stopped by `cancel(running=True)`. Like KeyboardInterrupt, it
+    runs `finally` blocks, and `except Exception` does not catch it."""
+
+
+class SoftTimeLimit(Exception):
+    """Raised inside a task that has run for longer than its `soft_limit`."""
+
+
 class Ending(NamedTuple):
     """The way to settle a message. A delay of None is the queue's backoff. The reason of a release
     is stored only by an older cluster, which gets a nack instead."""
@@ -62,6 +71,7 @@ class Ending(NamedTuple):
 
 
 ACK = Ending("ack")
+CANCELLED = Ending("release", 60.0, "cancelled")        # the pool also removes the message
 
 
 def checked_ending(verb: Verb, delay_s: Delay | None, reason: str) -> Ending:
@@ -83,7 +93,7 @@ def ending_after(error: BaseException | None, with_place: bool = False) -> Endin
         delay_s = None
         with contextlib.suppress(MalformedError):       # a subclass may have set any value
             delay_s = Retry(leaf.delay_s).delay_s
-        return Ending("nack", delay_s, _text_of(leaf.reason) or "retry requested")
+        return Ending("nack", delay_s, _with_cause(leaf, with_place) or "retry requested")
     if not isinstance(error, Exception) and not with_place:
         return Ending("nack", 0.0, reason_of(error))    # Ctrl-C or a cancellation is no failure
     for cause in _causes(error):
@@ -97,6 +107,21 @@ def ending_after(error: BaseException | None, with_place: bool = False) -> Endin
 def is_request(error: BaseException | None) -> bool:
     """Return whether the exception is a Reject or a Retry, and so not a failure."""
     return error is not None and isinstance(_only_leaf(error), (Reject, Retry))
+
+
+def has_failed(error: BaseException) -> bool:
+    """Return whether the exception is a failure, or a Retry that was raised from one."""
+    leaf = _only_leaf(error)
+    return leaf.__cause__ is not None if isinstance(leaf, Retry) else not isinstance(leaf, Reject)
+
+
+def _with_cause(request: Retry, with_place: bool) -> str:
+    """Return a request's own reason, followed by the exception that it was raised from."""
+    own, cause = _text_of(request.reason), request.__cause__
+    if cause is None:
+        return own
+    start = "" if own in ("", _text_of(cause)) else f"{own}: "
+    return _reason_with_place(cause, start) if with_place else start + reason_of(cause)
 
 
 def reason_of(error: BaseException) -> str:
@@ -138,7 +163,7 @@ def _causes(error: BaseException) -> Iterator[BaseException]:
                 pending += found.exceptions
 
 
-def _reason_with_place(error: BaseException) -> str:
+def _reason_with_place(error: BaseException, start: str = "") -> str:
     """Name the line that raised. If it is in another file than the job, also name the job's. The
     frames of raftnet are left out if raftnet.tasks has called the job."""
     import traceback  # slow to load; only workers get here, and worker.py has loaded it
@@ -147,12 +172,13 @@ def _reason_with_place(error: BaseException) -> str:
     is_task = any(module.startswith("raftnet.tasks.") for module, _, _ in found[:1])
     frames = [(path, line) for module, path, line in found
               if not (is_task and module.startswith(TASK_CALLERS))]
+    text = start + reason_of(error)
     if not frames:
-        return reason_of(error)
+        return text
     own = next(frame for frame in reversed(frames) if frame[0] == frames[0][0])
     places = [f"{_short_path(path)}:{line}" for path, line in dict.fromkeys([frames[-1], own])]
     suffix = f" ({', from '.join(places)})"
-    return reason_text(reason_of(error), REASON_BYTES_MAX - len(suffix.encode())).decode() + suffix
+    return reason_text(text, REASON_BYTES_MAX - len(suffix.encode())).decode() + suffix
 
 
 def _short_path(name: str) -> str:

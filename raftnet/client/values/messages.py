@@ -102,13 +102,14 @@ class MessagePage(list[Listed]):
 
 
 class IdOutcomes(dict[int, str]):
-    """The outcome of a cancel or promote for each message id: "cancelled" or "promoted", or else
-    the reason: "unknown", "leased", "ready" or "behind"."""
+    """The outcome of a cancel or promote for each message id: "cancelled", "stopping" or
+    "promoted", or else the reason: "unknown", "leased", "ready" or "behind"."""
 
     @property
     def failed(self) -> list[int]:
         """The ids of the messages that were not cancelled or promoted."""
-        return [number for number, word in self.items() if word not in ("cancelled", "promoted")]
+        return [number for number, word in self.items()
+                if word not in ("cancelled", "stopping", "promoted")]
 
 
 def read_id_outcomes(ids: list[int], done: str, _: int, payload: bytes) -> IdOutcomes:

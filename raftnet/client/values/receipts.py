@@ -39,7 +39,7 @@ class _Taken(Message):
 
     __slots__ = ("client", "lease_s", "settled", "lost", "queue", "_in_block", "_settled_by",
                  "_auto_acked", "_yielded", "_handed_over", "_in_pool", "_ending", "_outcome",
-                 "_on_settled", "_ack_in_loop", "group", "_keep_ms", "__weakref__")
+                 "_on_settled", "_ack_in_loop", "group", "_keep_ms", "_control", "__weakref__")
 
     def note_end(self, lost: bool = False) -> None:
         """It is settled; `lost`: others have settled it."""
@@ -70,6 +70,7 @@ class _Leased(_Taken):
         self._yielded = False           # its consume() loop has passed it to the program
         self._handed_over = False       # a loop with auto_ack=False has yielded it
         self._in_pool = False           # a worker pool's function was called with it
+        self._control: Any = None       # see workers/control.py
         self._ending: Ending | None = None      # the request that settled it
         self._outcome: Outcome | None = None    # the answer to that request
         self._on_settled: Callable[[Any], None] | None = None
@@ -93,6 +94,11 @@ class _Leased(_Taken):
         return self._keep_ms != 0
 
     @property
+    def cancelled(self) -> bool:
+        """Whether its job should stop: it is cancelled, past a limit, or has lost its lease."""
+        return self.lost or self._control is not None and self._control.should_stop
+
+    @property
     def _taker(self) -> Any:
         if self.client is None:
             raise MalformedError(f"message {self.id} is not attached to a client in this process: "
@@ -113,7 +119,8 @@ class _Leased(_Taken):
         """Return whether the end of its block has to settle it."""
         if self.settled and error is not None:
             self._warn_if_auto_acked(f"failed with {reason_of(error)!r}")
-        if self._in_pool and not isinstance(error, Exception | None):
+        if self._in_pool and error is not None and (
+                not isinstance(error, Exception) or self.cancelled and not is_request(error)):
             return False                # only the pool knows why the job was interrupted
         return not self.settled
 

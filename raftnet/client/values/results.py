@@ -58,13 +58,21 @@ class JobOutcome(NamedTuple):
         return cls(state.decode(), data) if is_known else cls("unknown", b"")
 
 
-class JobProgress(NamedTuple):
-    """Why a job is pending. `attempt` is the number of the running attempt, or else of the last
-    one. `reason` is that of the last failure. `text` says both in one line."""
-
+class _Progress(NamedTuple):
     attempt: int = 0
     reason: str = ""
     text: str = ""
+
+
+class JobProgress(_Progress):
+    """Why a job is pending. `attempt` is the number of the running attempt, or else of the last
+    one. `reason` is that of the last failure. `text` says both in one line.
+
+    Two attributes are not items of the tuple: `value` is the task's newest `report`, or None, and
+    `running` says whether a worker pool or another consumer has the job."""
+
+    value: Any = None
+    running = False
 
     @classmethod
     def of(cls, message: Listed, now_ms: int) -> "JobProgress":

@@ -35,6 +35,18 @@ class JobKeys(NamedTuple):
     def inbox(self) -> str:
         return f"{self.queue}/events/{self.id}"
 
+    @property
+    def stop(self) -> str:
+        return f"{self.queue}/stop/{self.id}"
+
+    @property
+    def stopped(self) -> str:
+        return f"{self.queue}/stopped/{self.id}"
+
+    @property
+    def progress(self) -> str:
+        return f"{self.queue}/progress/{self.id}"
+
     def part(self, number: int | str = "") -> str:
         """Return the key of a part, or the prefix of all parts."""
         return f"{self.steps}/p{number}"
@@ -106,7 +118,12 @@ def children_of(entry: dict[str, Any]) -> list[JobKeys]:
     return list(map(JobKeys, expanded(entry["queues"]), entry["ids"]))
 
 
-def unread_results(entries: Entries) -> list[str]:
-    """Return the result keys of the children that no gather has collected."""
-    return [child.result for entry in entries.values() if type(entry) is dict and "ids" in entry
+def unread_children(entries: Entries) -> list[JobKeys]:
+    """Return the children whose results no gather has collected."""
+    return [child for entry in entries.values() if type(entry) is dict and "ids" in entry
             for child in children_of(entry)]
+
+
+def unread_results(entries: Entries) -> list[str]:
+    """Return the result keys of those children."""
+    return [child.result for child in unread_children(entries)]

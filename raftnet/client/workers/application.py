@@ -6,6 +6,7 @@ from typing import Any
 
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.values.receipts import LeasedMessage
+from raftnet.client.workers.attempts import Policy
 
 
 class Application(ABC):
@@ -33,8 +34,8 @@ class Application(ABC):
         """Apply the settings and schedules that the code declares. Raises RaftnetError."""
 
     @abstractmethod
-    def describe(self, message: LeasedMessage) -> tuple[str, float | None]:
-        """Return the name of a message's task, or "", and the task's own time limit in seconds.
+    def describe(self, message: LeasedMessage) -> tuple[str, Policy]:
+        """Return the name of a message's task, or "", and its options.
         This raises no exception, and runs none of the user's code."""
 
     @abstractmethod

@@ -3,7 +3,16 @@
 import enum
 from typing import NamedTuple
 
-from raftnet.client.values.endings import ACK, Ending, ending_after, is_request
+from raftnet.client.values.endings import (
+    ACK,
+    CANCELLED,
+    Ending,
+    ending_after,
+    is_request,
+)
+
+CRASH = "the worker process "       # the start of a crash's reason, in all releases
+_DOUBLINGS_MAX = 63
 
 
 class Cause(enum.Enum):
@@ -18,37 +27,66 @@ class Cause(enum.Enum):
     INTERRUPTED = 7
     BYSTANDER = 8
     NOT_STARTED = 9
+    CANCELLED = 10
+    SOFT_LIMIT = 11
+    LOST = 12           # its lease
+    BESIDE_CANCELLED = 13
 
 
 class Policy(NamedTuple):
-    """A task's options for retries. By default, only the queue's delivery limit applies."""
+    """A task's options for retries and time limits. None leaves one to the queue or the pool."""
 
     retries: int | None = None
+    attempts: int | None = None
+    backoff_s: float | None = None
+    backoff_max_s: float = 86_400.0
+    soft_limit_s: float | None = None
+    time_limit_s: float | None = None
+    call_limit_s: float | None = None       # of one call; it can only shorten the time limit
+    retry_on: tuple[type[BaseException], ...] | None = None
 
 
 DEFAULT_POLICY = Policy()
+FOR_POOL = 5        # the number of fields that a worker sends to its pool
+_FINAL = {Cause.RETURNED: ACK, Cause.CANCELLED: CANCELLED, Cause.NOT_STARTED: Ending("release")}
 _FIXED = {
-    Cause.RETURNED: ACK,
     Cause.TIME_LIMIT: Ending("nack", None, "time limit"),
     Cause.SHUTDOWN: Ending("nack", 0.0, "the pool stopped before the job finished"),
     Cause.INTERRUPTED: Ending("nack", 0.0, "the job called sys.exit() while the pool was stopping"),
+    Cause.LOST: Ending("nack", 0.0, "no attempts are left; the last one may have lost its lease"),
     Cause.BYSTANDER: Ending("release", 0.0,
                             "its process was killed because of another job's time limit"),
-    Cause.NOT_STARTED: Ending("release")}
+    Cause.BESIDE_CANCELLED: Ending("release", 0.0,
+                                   "its process was killed because another job was cancelled")}
 
 
 def ending_of(cause: Cause, error: BaseException | None = None, policy: Policy = DEFAULT_POLICY,
-              attempt: int = 1) -> Ending:
-    """Return how to settle a message. `error` is the job's exception, or describes the crash."""
-    if cause in _FIXED:
-        return _FIXED[cause]
-    if cause is Cause.CRASHED:
-        return Ending("nack", None, str(error))
-    ending = ending_after(error, with_place=True)
-    if (cause is Cause.RAISED and ending.verb == "nack" and not is_request(error)
-            and policy.retries is not None and attempt > policy.retries):
-        return Ending("reject", 0.0, ending.reason)
-    return ending
+              attempt: int = 1, seed: int = 0, forgiven: int = 0) -> Ending:
+    """Return how to settle a message. `error` is the job's exception, or describes the crash.
+    `seed` chooses the jitter, and `forgiven` attempts do not count against the retries."""
+    if cause in _FINAL:
+        return _FINAL[cause]
+    verb, delay_s, reason = ending = _FIXED.get(cause) or (
+        Ending("nack", None, str(error)) if cause is Cause.CRASHED
+        else ending_after(error, with_place=True))
+    if verb == "reject" or verb == "release" and policy.attempts is None:
+        return ending
+    is_last = policy.attempts is not None and attempt >= policy.attempts
+    if cause in (Cause.RAISED, Cause.SOFT_LIMIT) and verb == "nack" and not is_request(error):
+        is_last |= policy.retries is not None and attempt - forgiven > policy.retries
+        is_last |= policy.retry_on is not None and not _matches(error, policy.retry_on)
+    if is_last:
+        return Ending("reject", 0.0, reason)
+    if delay_s is None and policy.backoff_s is not None:
+        jitter = seed * 0x9E3779B9 % 2**32 / 2**32 / 4      # spreads consecutive numbers evenly
+        doubled_s = policy.backoff_s * 2 ** min(attempt - 1, _DOUBLINGS_MAX)
+        delay_s = min(round(doubled_s * (1 + jitter), 3), policy.backoff_max_s)
+    return Ending("nack", delay_s, reason)
+
+
+def _matches(error: BaseException | None, kinds: tuple[type[BaseException], ...]) -> bool:
+    return isinstance(error, kinds) or isinstance(error, BaseExceptionGroup) and any(
+        _matches(each, kinds) for each in error.exceptions)
 
 
 def is_clean_exit(error: BaseException | None) -> bool:

@@ -6,7 +6,7 @@ pool sends Described before Loaded, and waits for the pool's Endpoint.
 
 The values that every job needs are plain tuples, because pickling a class takes many times as long:
 the fields of a message, and the reports (STARTED, delivery) and (SUCCEEDED, delivery). For a
-task, STARTED is followed by its name and its time limit.
+task, STARTED is followed by its name, its time limit, and its Policy if it has set any of it.
 """
 
 import contextlib
@@ -31,7 +31,7 @@ from raftnet.wire.queueresults import Outcome
 # A running pool starts the workers of the installed release, so a worker speaks every version:
 #   1  commit 962a945
 #   2  commit 05513d5: Logged, EXITED, Described, Deployed, Imported, and a task's name in STARTED
-#   3  Stop; the worker no longer times async jobs itself
+#   3  Stop, and a Policy in STARTED; the worker no longer times async jobs itself
 VERSION = 3
 PROBE = "probe"             # asks a process with async jobs for a Blocker
 STARTED = 0                 # the function is being called

@@ -29,9 +29,10 @@ async def get_job(call: Call) -> Response:
             return answers.stored(lambda: job | text_object("result", data), len(data))
         return answers.value(data, {})
     if state == "pending":
-        attempt, reason, text = await call.queue.job(job_id).progress()
+        attempt, reason, text = progress = await call.queue.job(job_id).progress()
         headers = {"Progress": text.encode("ascii", "backslashreplace").decode()} if text else {}
         job |= {"attempt": attempt, "reason": reason} if attempt or reason else {}
+        job |= {} if progress.value is None else {"progress": progress.value}
         return (answers.document(job, 202, headers) if call.wants_json
                 else answers.line(state, 202, headers))
     if state == "failed":

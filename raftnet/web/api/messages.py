@@ -26,7 +26,7 @@ from raftnet.report.jsonforms import (
 from raftnet.web.api import answers
 from raftnet.web.api.call import Call
 from raftnet.web.api.envelopes import strip_envelopes, without_envelope
-from raftnet.web.api.parameters import IDS, SHORT, number, numbers, read_id, short
+from raftnet.web.api.parameters import IDS, SHORT, flag, number, numbers, read_id, short
 from raftnet.web.api.routes import IDEMPOTENCY_KEY, Answer, Parameter, Route
 from raftnet.web.api.schemas import LINES, as_json, ref
 from raftnet.web.http.messages import Problem, Response
@@ -197,10 +197,10 @@ def _state(text: str) -> str:
 
 async def delete_message(call: Call) -> Response:
     """Cancel the message that `get_message` returns."""
-    message_id = _id(call)
+    message_id, running = _id(call), _stops_running(call)
     found = await _locate(call, message_id)
     # The cancel is sent in any case, because a retry with an Idempotency-Key needs its reply.
-    outcomes = await (found[0] if found else call.queue).cancel(message_id)
+    outcomes = await (found[0] if found else call.queue).cancel(message_id, running=running)
     if outcomes[message_id] == "unknown":
         raise _absent(call)
     _check(outcomes, "cancelled")
@@ -208,9 +208,17 @@ async def delete_message(call: Call) -> Response:
 
 
 async def cancel(call: Call) -> Response:
-    """Remove the messages that are not leased."""
+    """Remove the messages that are not leased, and with `running` stop the others."""
+    running = _stops_running(call)
     queue, ids = await _selection(call)
-    return _outcomes(call, await queue.cancel(ids), "cancelled")
+    return _outcomes(call, await queue.cancel(ids, running=running), "cancelled")
+
+
+def _stops_running(call: Call) -> bool:
+    if running := call.given.get("running", False):
+        # An Idempotency-Key covers only one command. A retry is safe without it.
+        call.client, call.has_key = call.service.client, False
+    return running
 
 
 async def promote(call: Call) -> Response:
@@ -260,6 +268,8 @@ def _changed(done: str) -> dict[int, Answer | str]:
 _KEY = (IDEMPOTENCY_KEY,)
 _IDS = IDS._replace(text=f"the ids of 1 to {_IDS_MAX} messages, such as `3,17`",
                     is_required=True)
+_RUNNING = Parameter("running", flag, "also stop a job that is running in a worker pool, and "
+                     "cancel a workflow's children", {"type": "boolean"})
 _ABSENT = "the queue has no such message"
 ROUTES = (
     Route("GET", "/queues/{queue}/messages", list_messages,
@@ -281,9 +291,9 @@ ROUTES = (
            404: _ABSENT}),
     Route("DELETE", "/queues/{queue}/messages/{id}", delete_message,
           "delete a message that is not leased, or a dead letter of this queue",
-          {204: "success", 404: _ABSENT, 409: "the message is leased"}, headers=_KEY),
+          {204: "success", 404: _ABSENT, 409: "the message is leased"}, (_RUNNING,), _KEY),
     Route("POST", "/queues/{queue}/cancel", cancel, "delete messages that are not leased",
-          _changed("cancelled"), (_IDS,), _KEY),
+          _changed("cancelled"), (_IDS, _RUNNING), _KEY),
     Route("POST", "/queues/{queue}/promote", promote, "make delayed messages ready now",
           _changed("promoted"), (_IDS,), _KEY),
 )

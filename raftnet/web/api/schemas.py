@@ -190,10 +190,11 @@ COMPONENTS: dict[str, Schema] = {
         "bound": {"type": ["string", "null"],
                   "description": "the limit that holds back ready messages now"}}),
     "Job": record({"id": _NUMBER, "state": {"enum": ["pending", "done"]}, "attempt": _NUMBER,
-                   "reason": {"type": "string", "description": "of the last failure"}}
+                   "reason": {"type": "string", "description": "of the last failure"},
+                   "progress": {"description": "the JSON value that its task has last reported"}}
                   | _texts("result"), ("id", "state")),
     "IdOutcome": record({"id": _NUMBER, "outcome": {"enum": [
-        "cancelled", "promoted", "unknown", "leased", "ready", "behind"]}}),
+        "cancelled", "stopping", "promoted", "unknown", "leased", "ready", "behind"]}}),
     "IdOutcomes": record({"outcomes": listed("IdOutcome")}),
     "Subscription": record(_texts("topic", "queue"), ("topic", "queue")),
     "Schedule": record(_texts("queue", "name", "rule", "zone", "group") | {

@@ -58,6 +58,14 @@ class MessagesCase(ApiCase):
 
 
 class ChangeTest(MessagesCase):
+    async def test_cancel_running(self):
+        a, b = await self.queue.enqueue_batch(["a", "b"])
+        await self.queue.lease(600)
+        found = await self.post(f"{self.path}/cancel?ids={a},{b}&running=true", idempotency_key="r")
+        self.assertEqual((found.status, found.body.decode()),
+                         (200, f"{a} stopping\n{b} cancelled\n"))
+        self.assertEqual(await self.states(), {a: "leased"})
+
     async def test_cancel_and_promote(self):
         a, b, c, d = await self.queue.enqueue_batch(["a", "b", "c", "d"], delay_s=3600)
         found = await self.post(f"{self.path}/cancel?ids={b},{a},{b}")

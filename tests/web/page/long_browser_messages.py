@@ -137,6 +137,16 @@ class TabsTest(unittest.TestCase):
         page.sees("Deleted 2 dead letters. Skipped 1: no longer selected.", 10)
         self.assertEqual(sorted(ids_in(self.client, "again.dead")), [ids[0], ids[3]])
 
+    def test_a_running_job_is_stopped(self):
+        id = self.client.queue("exports").enqueue("everything")
+        self.client.queue("exports").lease(600)
+        page = self.open("exports")
+        page.click("text=Running 1")
+        page.click(f"[aria-label='Stop: message {id}']")
+        page.click("text=Stop message")
+        page.sees(f"Stopping message {id}.")
+        self.assertIn(f"exports/stop/{id}", self.client.kv)
+
     def test_one_of_1000_scheduled_messages_is_cancelled_and_another_runs_now(self):
         ids = list(self.client.queue("reports").enqueue_batch(
             [f"report for customer-{number:03}" for number in range(1_000)], delay_s=3_600))

@@ -2,13 +2,17 @@
 
 from collections import Counter
 
+from raftnet.client.workers.attempts import CRASH, Cause
 from raftnet.client.workers.core.actions import Order, Requeue, Settle
 
 
 class Checks:
     """This is also the pool's log."""
 
-    def __init__(self, store):
+    def __init__(self, store, is_healthy):
+        self.requested, self.crashed = set(), set()     # ids; ids with their attempts
+        self.last_deliveries = {}       # of the jobs that were cancelled in a healthy pool
+        self._is_healthy = is_healthy
         self.submitted, self.succeeded, self.cancelled = [], set(), set()
         self.seen = Counter()       # to show which cases the seeds reach
         self._store = store
@@ -36,6 +40,17 @@ class Checks:
         if isinstance(action, Order) and action.verb == "start":
             assert not action.job.message.lost, "a message with a lost lease is started"
             assert not is_stopping, "a job starts during the shutdown"
+            message = action.job.message
+            assert message.deliveries == 1 or message.delivery <= self.last_deliveries.get(
+                message.id, message.delivery), "a cancelled job is retried"
+            if self._is_healthy and (message.id, message.deliveries - 1) in self.crashed:
+                self.seen["suspect"] += 1
+                assert sum((job.message.id, job.message.deliveries - 1) in self.crashed
+                           for job in action.worker.jobs.values()) == 1, "suspects share a worker"
+        if isinstance(action, Order) and action.cause is Cause.CANCELLED:
+            assert action.job.message.id in self.requested, "another job is cancelled"
+            self.seen["stopped" if self._store.is_leased(action.job.message)
+                      else "stopped without a lease"] += 1
         for job in action.jobs if isinstance(action, Settle | Requeue) else ():
             assert not any(job in each.running and each.is_alive for each in processes), (
                 "a running job's message is settled")
@@ -45,6 +60,8 @@ class Checks:
                 assert job not in self._settled, "a message is settled twice"
                 assert job in self._called or action.ending.verb == "release", (
                     "a message that has not run uses an attempt")
+                if action.ending.reason.startswith(CRASH):
+                    self.crashed.add((job.message.id, job.message.deliveries))
                 self._settled.add(job)
 
     def answered(self, request):

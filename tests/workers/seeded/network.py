@@ -61,6 +61,10 @@ class Store(MemoryClient):
         else:
             answer(reply)
 
+    def last_delivery(self, job):
+        """Return the number of a job's current delivery, or 0."""
+        return sum(each.delivery for each in self.queue(job._queue).inspect(id=job.id)[1])
+
     def is_leased(self, message):
         return message.delivery in self._machine.executor.leases.by_delivery
 

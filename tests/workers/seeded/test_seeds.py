@@ -8,16 +8,23 @@ from unittest import mock
 from raftnet.client.workers.core.batching import Batching
 from raftnet.client.workers.core.core import PoolCore
 from raftnet.client.workers.core.leasing import Leasing
+from raftnet.client.workers.core.polling import Polling
 from raftnet.client.workers.core.stopping import Stopping
+from raftnet.client.workers.core.suspects import Suspects
 from tests.thorough import only_thorough, runs
 from tests.workers.seeded.long_seeds import run
 
 # A method, a part of its source, the replacement, and the problem that must be found.
 BREAKS = [
     (PoolCore._start_jobs, "job.message.lost", "False", "a lost lease is started"),
-    (PoolCore._start_jobs, "Cause.NOT_STARTED", "Cause.SHUTDOWN", "has not run uses an attempt"),
+    (PoolCore._drop, "Cause.NOT_STARTED", "Cause.SHUTDOWN", "has not run uses an attempt"),
     (PoolCore.exited, "cause or Cause.CRASHED", "Cause.RETURNED", "a message is lost"),
     (PoolCore.extended, "self._extending.remove(extend.route)", "", "loses a lease"),
+    (PoolCore._start_jobs, "self.polling.holds(job, now)", "False", "is retried|share a worker"),
+    (PoolCore.polled, " + removed", "", "are left|does not end"),
+    (PoolCore._end, "worker.closed_by.discard(job)", "", "leaked|are left|does not end|ignores"),
+    (Polling.polled, "job.message.id in ids and", "", "another job is cancelled|is lost"),
+    (Suspects.worker_for, "worker.suspects.add(job)", "", "suspects share a worker"),
     (Batching.add, "job.outcome is None", "True", "settled twice"),
     (Leasing.leased, "self._reserving.remove(lease)", "pass", "leaked|are left|does not end"),
     (Leasing.refill, "consumer.empty_after != self._jobs.removed", "False", "burst does not end"),
@@ -35,7 +42,8 @@ def broken(method, old, new):
 class Seeds(unittest.TestCase):
     def test_they_are_clean_and_reach_the_rare_cases(self):
         self.assertLessEqual(
-            {"Requeue", "probe", "kill", "time limit", "crashed", "cancelled", "lost lease",
+            {"Requeue", "probe", "kill", "time limit", "the worker process crashed", "cancelled",
+             "lost lease", "stopped", "stopped without a lease", "Cancel", "suspect",
              "STALE", "DEAD_LETTERED", "the pool stopped before the job finished"},
             run(range(runs(40, 300))).keys())
 

@@ -6,7 +6,8 @@ from raftnet.client.values.results import JobResult
 from raftnet.client.workers.attempts import Cause, ending_of
 from raftnet.client.workers.core.jobs import Worker
 
-FATES = ["return"] * 8 + ["result"] * 4 + ["raise", "retry", "reject", "ack", "crash", "hang"]
+FATES = ["return"] * 8 + ["result"] * 4 + ["raise", "retry", "reject", "ack", "crash", "hang",
+                                           "runaway"]
 ERRORS = {"raise": ValueError("failed"), "retry": Retry(0), "reject": Reject("rejected")}
 
 
@@ -30,6 +31,8 @@ class Process:
         elif verb == "stop":
             if job.is_async and cause is Cause.TIME_LIMIT and self._chance.random() < 0.6:
                 self._soon(self._finish, job, ending_of(cause))
+            elif cause is Cause.CANCELLED and self._chance.random() < 0.7:
+                self._soon(self._finish, job, ending_of(cause), within_s=0.3)
         elif verb == "probe":
             if self._chance.random() < 0.8:
                 self._soon(self._name_blocker)
@@ -69,7 +72,9 @@ class Process:
         self._world.checks.called(job)
         self._report(lambda: self._core.started(self.worker, job, is_async, limit_s,
                                                 self._clock.now))
-        if fate != "hang":
+        if fate == "runaway":
+            self._soon(self._world.stop_runaway, job, within_s=1.0)
+        elif fate != "hang":
             self._soon(self._end, job, fate, within_s=chance.choice(self._world.durations_s))
 
     def _end(self, job, fate):

@@ -6,7 +6,8 @@ import random
 from unittest import mock
 
 from raftnet.client.calls import dequeues
-from raftnet.client.workers.core.actions import Lease, Order
+from raftnet.client.workers.attempts import CRASH
+from raftnet.client.workers.core.actions import Cancel, Lease, Order, Poll
 from raftnet.client.workers.core.core import PoolCore
 from raftnet.client.workers.core.jobs import Settings
 from raftnet.client.workers.pool.broker import Broker
@@ -15,6 +16,7 @@ from tests.workers.seeded.network import Clock, Network, Store
 from tests.workers.seeded.workers import Process
 
 LEASE_S = 1.5
+GRACE_S = 1.0
 LIMIT_S = 600.0
 STEPS_MAX = 100_000
 
@@ -26,17 +28,17 @@ class World:
         self.chance = chance = random.Random(seed)
         self.clock = Clock()
         self.store = Store(self.clock)
-        self.checks = Checks(self.store)
+        self._is_healthy = chance.random() < 0.25       # then no fault can cost a lease
+        self.checks = Checks(self.store, self._is_healthy)
         self.queues = list("abcd"[:chance.randint(1, 4)])
         self.durations_s = chance.choice([[0.001], [0.001, 0.001, 0.3], [0.001, 0.05, 0.5, 2.5]])
         self._network = Network(self.clock, self.store, chance,
                                 {queue: chance.randrange(2) for queue in self.queues})
         self.core = PoolCore(Settings(
             self.queues, chance.randint(1, 3), chance.choice([1, 1, 4]), chance.choice([1, 1, 6]),
-            LEASE_S, chance.choice([None, 2.0]), chance.random() < 0.5), self._network)
+            LEASE_S, chance.choice([None, 2.0]), chance.random() < 0.5, GRACE_S), self._network)
         self._broker = Broker(self.core, self._network, self.checks, lambda: self.clock.now)
         self._jobs_max = chance.choice([math.inf, math.inf, 3])
-        self._is_healthy = chance.random() < 0.25       # then no fault can cost a lease
         self._processes, self._requests = {}, []
         self._wake_at = self._kill_at = math.inf
         self._stalled_until, self._backlog = 0.0, []
@@ -92,6 +94,7 @@ class World:
         """An idle pool must wait at each queue, and be able to fill its workers again."""
         settings, end = self.core.settings, self.clock.now + 4
         self._until(lambda: self.clock.now > end, "time stands still")
+        assert not self._is_healthy or self.core.polling.wake_at == math.inf, "an idle pool polls"
         assert {each.queue for each in self._requests if isinstance(each, Lease)} == set(
             self.queues), "an idle pool ignores a queue"
         slots = sum(min(settings.concurrency, each.jobs_left) for each in self.core.workers)
@@ -105,9 +108,11 @@ class World:
     # --- faults
 
     def _inject_faults(self):
-        chance, faults = self.chance, [self._crash, self._cancel, self._change_prefetch]
+        chance = self.chance
+        faults = [self._crash, self._cancel, self._stop, self._stop, self._change_prefetch]
         if not self._is_healthy:
-            faults += [self._submit, self._submit, self._stall, self._outage, self._take_lease]
+            faults += [self._submit, self._submit, self._stall, self._outage, self._take_lease,
+                       self._purge_and_stop]
             self._network.is_lossy = True
         end = self.clock.now + chance.choice([0.3, 3.0, 6.0])
         for _ in range(chance.randint(0, 12)):
@@ -126,6 +131,33 @@ class World:
         if (job := self.chance.choice(self.checks.submitted)).cancel():
             self.checks.cancelled.add(job.id)
             self.checks.seen["cancelled"] += 1
+
+    def _stop(self):
+        """Cancel a job with `running`, usually one that the pool has."""
+        held = {job.message.id for jobs in self.core.jobs.by_state for job in jobs}
+        jobs = [job for job in self.checks.submitted if job.id in held] or self.checks.submitted
+        self.checks.requested.add((job := self.chance.choice(jobs)).id)
+        if job.cancel(running=True):
+            self.checks.cancelled.add(job.id)
+            if self._is_healthy:
+                self.checks.last_deliveries.setdefault(job.id, self.store.last_delivery(job))
+                self.clock.after(GRACE_S + 1.5, self._check_stopped, job)
+
+    def _check_stopped(self, job):
+        assert job.state() != "pending" or self.core.is_stopping, "a cancelled job does not end"
+
+    def _purge_and_stop(self):
+        if self.chance.random() < 0.3:
+            queue = self.store.queue(self.chance.choice(self.queues))
+            self.checks.cancelled |= {each.id for each in queue.inspect(1000, state="all")[1]}
+            queue.purge(leased=True)
+            self._stop()
+
+    def stop_runaway(self, job):
+        """Cancel a job that would never end, whether or not it still has its lease."""
+        self.checks.requested.add(job.message.id)
+        self.checks.cancelled.add(job.message.id)
+        self.store.queue(job.message.queue).cancel(job.message.id, running=True)
 
     def _crash(self):
         if self._processes:
@@ -184,7 +216,7 @@ class World:
             self._requests.remove(request)
             self.checks.answered(request)
 
-        queues = ([request.queue] if isinstance(request, Lease)
+        queues = ([request.queue] if isinstance(request, Lease | Poll | Cancel)
                   else [job.message.queue for job in request.jobs])
         assert len(set(map(self._network.shard_of, queues))) == 1, "a request needs two shards"
         self._requests.append(request)
@@ -208,6 +240,6 @@ class World:
 
     def on_exit(self, process):
         del self._processes[process.worker]
-        self.core.exited(process.worker, Exception("crashed"), self.clock.now)
+        self.core.exited(process.worker, Exception(f"{CRASH}crashed"), self.clock.now)
         if not self.core.is_stopping:
             self._spawn()

@@ -47,6 +47,20 @@ class Extend(NamedTuple):
     jobs: list[Job]
 
 
+class Poll(NamedTuple):
+    """Read a queue's requests to cancel running jobs, and the crashes of redelivered `jobs`."""
+
+    queue: str
+    jobs: list[Job]
+
+
+class Cancel(NamedTuple):
+    """Complete the requests to cancel messages that this pool does not have."""
+
+    queue: str
+    ids: list[int]
+
+
 class Order(NamedTuple):
     """Start or stop a job, ask which job blocks a worker, let an idle worker exit, or kill one."""
 
@@ -56,5 +70,5 @@ class Order(NamedTuple):
     cause: Cause | None = None
 
 
-Request = Lease | Settle | Requeue | Extend
+Request = Lease | Settle | Requeue | Extend | Poll | Cancel
 Action = Request | Order

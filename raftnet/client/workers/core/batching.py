@@ -9,7 +9,7 @@ import math
 from collections import Counter, OrderedDict
 from collections.abc import Hashable
 
-from raftnet.client.values.endings import ACK, Ending
+from raftnet.client.values.endings import ACK, CANCELLED, Ending
 from raftnet.client.workers.core.actions import Settle
 from raftnet.client.workers.core.jobs import (
     FINISHED,
@@ -53,7 +53,7 @@ class Batching:
         queue, ending = job.message.queue, job.ending if job.outcome is None else None
         is_direct = ending == ACK and not has_moved
         route = (self._shards.shard_of(queue) if is_direct
-                 else queue if has_moved or self._shards.is_sharded else "")
+                 else queue if has_moved or self._shards.is_sharded or ending == CANCELLED else "")
         if route not in self._batches:
             self._batches[route] = OrderedDict()
         self._batches[route].setdefault((ending, job.result is not None), []).append(job)

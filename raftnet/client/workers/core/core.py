@@ -1,7 +1,7 @@
 """PoolCore: takes a pool's events and the time, and returns its actions.
 
 Call `act` after events, and at `wake_at`. A message uses an attempt only if the function was called
-with it. `leasing` and `stopping` take the answers to their own actions.
+with it. `leasing`, `polling` and `stopping` take the answers to their own actions.
 """
 
 import itertools
@@ -11,12 +11,13 @@ from raftnet.client.calls.consuming import EXTENDS
 from raftnet.client.values.endings import ACK, Ending
 from raftnet.client.values.results import JobResult
 from raftnet.client.workers.attempts import Cause, ending_of
-from raftnet.client.workers.core.actions import Action, Extend, Order, Settle
+from raftnet.client.workers.core.actions import Action, Extend, Order, Poll, Settle
 from raftnet.client.workers.core.batching import Batching
 from raftnet.client.workers.core.jobs import (
     READY,
     RUNNING,
     SENT,
+    SUSPECTED,
     Job,
     Jobs,
     Settings,
@@ -25,10 +26,12 @@ from raftnet.client.workers.core.jobs import (
     by_route,
 )
 from raftnet.client.workers.core.leasing import Leasing
+from raftnet.client.workers.core.polling import Polling
 from raftnet.client.workers.core.stopping import Stopping
+from raftnet.client.workers.core.suspects import Suspects
 from raftnet.wire.queueresults import Outcome
 
-_TIME_LIMIT = ending_of(Cause.TIME_LIMIT)
+_TIME_LIMIT = ending_of(Cause.TIME_LIMIT).reason
 
 
 class PoolCore:
@@ -43,6 +46,8 @@ class PoolCore:
         self._outbox: list[Action] = []
         self.leasing = Leasing(settings, self.jobs, shards, self._outbox)
         self.stopping = Stopping(self.jobs, self.workers, self._outbox)
+        self.polling = Polling(self.jobs, self._outbox)
+        self._suspects = Suspects(settings, self.workers)
         self._batching = Batching(settings, self.jobs, shards)
         self._extend_at = 0.0
         self._extending: set[str] = set()       # the routes with an Extend in flight
@@ -50,6 +55,7 @@ class PoolCore:
     @property
     def wake_at(self) -> float:
         return min(self._batching.wake_at, self.stopping.wake_at, self._extend_at,
+                   self.polling.wake_at, self.polling.held_until, self._suspects.wake_at,
                    math.inf if self.is_stopping else self.leasing.wake_at)
 
     def capacity(self) -> int:
@@ -58,7 +64,8 @@ class PoolCore:
         if self.is_stopping:
             return 0
         most = max(self.settings.concurrency, min(self.settings.prefetch, 1 + self.completed))
-        return int(sum([min(most, len(each.jobs) + each.jobs_left) for each in self.workers]))
+        return int(sum([min(most, len(each.jobs) + (0 if each.closed_by else each.jobs_left))
+                        for each in self.workers]))
 
     def act(self, now: float) -> list[Action]:
         """Return the actions that are due, in order."""
@@ -73,33 +80,61 @@ class PoolCore:
             self.leasing.refill(self.capacity(), now)
         if now >= self._extend_at:
             self._extend_leases(now)
+        if not now < self.polling.wake_at < math.inf:
+            self.polling.tick(now)
         actions, self._outbox[:] = self._outbox[:], []
         return actions
 
     def _start_jobs(self, now: float) -> None:
-        ready = self.jobs.by_state[READY]
+        ready, self.polling.held_until = self.jobs.by_state[READY], math.inf
+        if self.jobs.by_state[SUSPECTED] or self._suspects.draining:
+            self._start_suspects(now)
         while ready:
             job = next(iter(ready))
-            if job.message.lost:
-                self.jobs.move(job, None)
-                self.leasing.wake_at = now
-            elif self.is_stopping:
-                job.ending = ending_of(Cause.NOT_STARTED)
-                self._batching.add(job, now)
+            if job.message.lost or job.is_cancelled or self.is_stopping:
+                self._drop(job, now)
+            elif job.message.deliveries > 1 and not job.is_polled and self.polling.holds(job, now):
+                return
+            elif job.crashes:
+                self.jobs.move(job, SUSPECTED)
+                self._start_suspects(now)
             elif (worker := self._free_worker()) is not None:
-                self.jobs.move(job, SENT)
-                worker.jobs[job.message.delivery] = job
-                worker.jobs_left, worker.jobs_taken = worker.jobs_left - 1, worker.jobs_taken + 1
-                self.stopping.set_limit(job, self.settings.time_limit_s, now)
-                self._outbox.append(Order("start", worker, job))
+                self._start(worker, job, now)
             else:
                 return
+
+    def _start_suspects(self, now: float) -> None:
+        while job := next(iter(self.jobs.by_state[SUSPECTED]), None):
+            if job.message.lost or self.is_stopping:
+                self._drop(job, now)
+            elif (worker := self._suspects.worker_for(job, now)) is not None:
+                self._start(worker, job, now)
+            else:
+                return
+        self._suspects.reset()
+
+    def _start(self, worker: Worker, job: Job, now: float) -> None:
+        self.jobs.move(job, SENT)
+        worker.jobs[job.message.delivery] = job
+        worker.jobs_left, worker.jobs_taken = worker.jobs_left - 1, worker.jobs_taken + 1
+        self.stopping.set_limit(job, self.settings.time_limit_s, now)
+        self._outbox.append(Order("start", worker, job))
+
+    def _drop(self, job: Job, now: float) -> None:
+        """Give up a job that has not started."""
+        if job.message.lost:
+            self.jobs.move(job, None)
+            self.leasing.wake_at = now
+        else:
+            job.ending = ending_of(Cause.CANCELLED if job.is_cancelled else Cause.NOT_STARTED)
+            self._batching.add(job, now)
 
     def _free_worker(self) -> Worker | None:
         """Return the worker with the fewest jobs, if it takes another."""
         found, fewest = None, self.settings.concurrency
         for worker in self.workers:
-            if len(worker.jobs) < fewest and worker.jobs_left:
+            if (len(worker.jobs) < fewest and worker.jobs_left and not worker.closed_by
+                    and worker is not self._suspects.draining):
                 found, fewest = worker, len(worker.jobs)
                 if not fewest:
                     break
@@ -143,6 +178,8 @@ class PoolCore:
         self.stopping.set_limit(job, limit_s, now)
         if job.stopped_for is not None:
             self.stopping.stop(worker, job, job.stopped_for, job.kill_at)
+        if job.is_cancelled or job.message.lost:
+            self.stopping.tell(worker, job, Cause.CANCELLED if job.is_cancelled else Cause.LOST)
 
     def settled_itself(self, job: Job, ending: Ending, outcome: Outcome) -> None:
         job.ending, job.outcome = ending, outcome
@@ -152,9 +189,9 @@ class PoolCore:
                  result: JobResult | None = None, has_exited: bool = False) -> None:
         """The function has ended. With `has_exited`, it has called sys.exit(0)."""
         job.trace = trace
-        job.is_requested = not trace and ending != _TIME_LIMIT and ending.verb != "release"
-        if has_exited and self.is_stopping:     # it may have noticed the shutdown
-            ending = ending_of(Cause.INTERRUPTED)
+        job.is_requested = not trace and ending.reason != _TIME_LIMIT and ending.verb != "release"
+        if has_exited and (self.is_stopping or job.is_cancelled):       # it may have noticed that
+            ending = _ending(job, Cause.INTERRUPTED)
         self._end(worker, job, ending, result, now)
         if not worker.jobs_left:
             self.retire(worker)
@@ -170,12 +207,17 @@ class PoolCore:
                 self.jobs.by_state[READY].move_to_end(job, last=False)
             else:
                 cause = job.stopped_for if worker.is_killed else None
-                self._end(worker, job, ending_of(cause or Cause.CRASHED, how), None, now)
+                self._end(worker, job, _ending(job, cause or Cause.CRASHED, how), None, now)
 
     def _end(self, worker: Worker, job: Job, ending: Ending, result: JobResult | None,
              now: float) -> None:
         assert job.started is not None
         del worker.jobs[job.message.delivery]
+        if job.crashes or job.is_cancelled:
+            worker.suspects.discard(job)
+            worker.closed_by.discard(job)
+        if job.is_cancelled and ending != ACK:
+            ending = ending_of(Cause.CANCELLED)
         job.duration_s = now - job.started
         if job.outcome is None:
             job.ending, job.result = ending, result
@@ -193,7 +235,9 @@ class PoolCore:
                 self._batching.add(job, now, has_moved)
             else:
                 self.jobs.move(job, None)
-                self.completed += job.is_acknowledged
+                self.completed += (is_done := job.is_acknowledged)
+                if job.is_cancelled or not is_done:
+                    self.polling.due[job.message.queue] = None
                 self.leasing.answered(job.message.queue)
 
     def extended(self, extend: Extend, stale: list[Job]) -> list[Job]:
@@ -205,4 +249,26 @@ class PoolCore:
         lost = [job for job in stale if job.stale_extensions > 1 and not job.message.settled]
         for job in lost:
             job.message.note_end(lost=True)
+            if (worker := self._worker_of(job)) is not None:
+                self.stopping.tell(worker, job, Cause.LOST)
         return lost
+
+    def polled(self, poll: Poll, ids: set[int] | None, removed: list[Job], now: float) -> None:
+        """Answer a Poll with the requested ids, or None if the cluster did not answer. `removed`
+        are cancelled jobs that have lost their lease."""
+        for job in self.polling.polled(poll, ids) + removed:
+            if job.is_cancelled:
+                continue
+            job.is_cancelled = True
+            if (worker := self._worker_of(job)) is not None:
+                worker.closed_by.add(job)
+                self.stopping.stop(worker, job, Cause.CANCELLED, now + self.settings.grace_s)
+            elif job.state in (READY, SUSPECTED) and job in self.jobs.by_state[job.state]:
+                self._drop(job, now)
+
+    def _worker_of(self, job: Job) -> Worker | None:
+        return next((each for each in self.workers if job.message.delivery in each.jobs), None)
+
+
+def _ending(job: Job, cause: Cause, error: Exception | None = None) -> Ending:
+    return ending_of(cause, error, job.policy, job.message.deliveries, job.message.delivery)

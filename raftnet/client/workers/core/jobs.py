@@ -10,7 +10,7 @@ from typing import Protocol
 from raftnet.client.values.endings import ACK, Ending
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.values.results import JobResult
-from raftnet.client.workers.attempts import Cause
+from raftnet.client.workers.attempts import DEFAULT_POLICY, Cause, Policy
 from raftnet.wire.queueresults import Outcome
 
 
@@ -19,15 +19,16 @@ class State(enum.IntEnum):
 
     EARLY = 0           # leased to replace jobs that are still SETTLING
     READY = 1           # waits for a worker
-    SENT = 2            # a worker has it, but has not called the function yet
-    RUNNING = 3
-    STOPPING = 4        # its worker is killed unless it ends in time
-    FINISHED = 5        # waits for its batch
-    SETTLING = 6
-    REQUEUING = 7       # a surplus message, on its way back to the queue
+    SUSPECTED = 2       # waits for a worker without other suspects of a crash
+    SENT = 3            # a worker has it, but has not called the function yet
+    RUNNING = 4
+    STOPPING = 5        # its worker is killed unless it ends in time
+    FINISHED = 6        # waits for its batch
+    SETTLING = 7
+    REQUEUING = 8       # a surplus message, on its way back to the queue
 
 
-EARLY, READY, SENT, RUNNING, STOPPING, FINISHED, SETTLING, REQUEUING = State
+EARLY, READY, SUSPECTED, SENT, RUNNING, STOPPING, FINISHED, SETTLING, REQUEUING = State
 
 
 @dataclass
@@ -41,6 +42,7 @@ class Settings:
     lease_s: float
     time_limit_s: float | None
     burst: bool
+    grace_s: float
 
 
 class Shards(Protocol):
@@ -61,6 +63,8 @@ class Worker:
     jobs: dict[int, "Job"] = field(default_factory=dict)        # by delivery number
     probed_until: float = math.inf      # the deadline for naming the job that blocks it
     is_killed: bool = False
+    suspects: set["Job"] = field(default_factory=set)
+    closed_by: set["Job"] = field(default_factory=set)      # jobs that would endanger new ones
 
 
 @dataclass(slots=True, eq=False)
@@ -71,8 +75,13 @@ class Job:
     state: State
     is_pinned: bool = False             # it is never requeued as a surplus
     stale_extensions: int = 0
+    is_polled: bool = False
+    crashes: int = 0                    # of its latest attempts in a row
+    policy: Policy = DEFAULT_POLICY
 
     # For stopping.py:
+    is_cancelled: bool = False
+    soft_at: float = math.inf
     limit_at: float = math.inf
     is_async: bool = False
     stopped_for: Cause | None = None

@@ -2,7 +2,8 @@
 
 The worker is told to stop the job, and is killed if the job still runs after its grace time. A job
 may miss its time limit only because another one blocks the event loop, so a worker with several
-jobs is asked about that first.
+jobs is asked about that first. A soft limit and a lost lease are told in the same way, but kill
+nothing.
 """
 
 import math
@@ -24,8 +25,11 @@ class Stopping:
         self._jobs, self._workers, self._outbox = jobs, workers, actions
 
     def set_limit(self, job: Job, limit_s: float | None, now: float) -> None:
-        """Start a job's time limit. A job that is only SENT gets extra time to start."""
+        """Start a job's time limits. A job that is only SENT gets extra time to start."""
         job.limit_at = math.inf
+        if job.policy.soft_limit_s is not None:
+            job.soft_at = now + job.policy.soft_limit_s
+            self.wake_at = min(self.wake_at, job.soft_at)
         if limit_s is not None:
             job.limit_at = now + limit_s + (CANCEL_S if job.state is SENT else 0.0)
             self.wake_at = min(self.wake_at, job.limit_at)
@@ -35,8 +39,13 @@ class Stopping:
         if kill_at <= job.kill_at:
             job.stopped_for, job.kill_at = cause, kill_at
             self.wake_at = min(self.wake_at, kill_at)
-        if job.state in (RUNNING, STOPPING):        # else when it starts
+        if job.state is RUNNING:
             self._jobs.move(job, STOPPING)
+        self.tell(worker, job, cause)
+
+    def tell(self, worker: Worker, job: Job, cause: Cause) -> None:
+        """Tell a job why it should stop. One that is only SENT is told when it starts."""
+        if job.state is not SENT:
             self._outbox.append(Order("stop", worker, job, cause))
 
     def scan(self, now: float) -> None:
@@ -44,6 +53,9 @@ class Stopping:
         deadlines = [math.inf]
         for worker in self._workers:
             for job in worker.jobs.values():
+                if job.soft_at <= now:
+                    job.soft_at = math.inf
+                    self.tell(worker, job, Cause.SOFT_LIMIT)
                 if job.limit_at <= now and job.state is SENT:
                     self._on_overdue(worker, Cause.TIME_LIMIT, now)
                 elif job.limit_at <= now:
@@ -51,14 +63,16 @@ class Stopping:
                     self.stop(worker, job, Cause.TIME_LIMIT, now + CANCEL_S * job.is_async)
                 if job.stopped_for is not None and job.kill_at <= now:
                     self._on_overdue(worker, job.stopped_for, now)
-                deadlines += job.limit_at, job.kill_at
+                deadlines += job.soft_at, job.limit_at, job.kill_at
             if worker.probed_until <= now:
                 self.kill(worker, Cause.TIME_LIMIT)
             deadlines.append(worker.probed_until)
         self.wake_at = max(min(each for each in deadlines if each > now), now + _SCAN_S)
 
     def _on_overdue(self, worker: Worker, cause: Cause, now: float) -> None:
-        if cause is not Cause.TIME_LIMIT or len(worker.jobs) == 1:
+        if cause is Cause.CANCELLED:
+            self.kill(worker, Cause.BESIDE_CANCELLED)       # a cancelled job ignores its cause
+        elif cause is not Cause.TIME_LIMIT or len(worker.jobs) == 1:
             self.kill(worker, cause)
         elif worker.probed_until == math.inf and not worker.is_killed:
             worker.jobs_left, worker.probed_until = 0, now + _PROBE_S

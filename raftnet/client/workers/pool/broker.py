@@ -10,20 +10,30 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any
 
-from raftnet.client.calls import leases
+from raftnet.client.calls import cancelling, leases
 from raftnet.client.calls.dequeues import WAIT_PIECE_S
 from raftnet.client.calls.heldleases import lost_text
 from raftnet.client.calls.queues import describe
+from raftnet.client.calls.retrying import may_heal
 from raftnet.client.calls.steps import OPERATION_AT, Command
 from raftnet.client.core.authentication import is_shut_out
 from raftnet.client.values.checks import milliseconds, queue_name
-from raftnet.client.values.endings import ACK, Ending
+from raftnet.client.values.endings import ACK, CANCELLED, Ending
 from raftnet.client.values.receipts import LeasedMessage, default_consumer, read_leased
 from raftnet.client.values.results import JobResult
 from raftnet.client.values.statuses import check_status, is_too_old
-from raftnet.client.workers.core.actions import Extend, Lease, Request, Requeue, Settle
+from raftnet.client.workers.core.actions import (
+    Cancel,
+    Extend,
+    Lease,
+    Poll,
+    Request,
+    Requeue,
+    Settle,
+)
 from raftnet.client.workers.core.core import PoolCore
 from raftnet.client.workers.core.jobs import Job
+from raftnet.client.workers.pool import polls
 from raftnet.client.workers.pool.cluster import Call, Cluster
 from raftnet.client.workers.pool.combined import Combined
 from raftnet.client.workers.pool.log import PoolLog
@@ -58,6 +68,10 @@ class Broker:
             return self._settle(request)
         if isinstance(request, Lease):
             return self._lease(request)
+        if isinstance(request, Poll):
+            return self._poll(request)
+        if isinstance(request, Cancel):
+            return self._cancel(request)
         return self._extend(request) if isinstance(request, Extend) else self._requeue(request)
 
     def _describe(self, queue: str) -> Call:
@@ -113,6 +127,34 @@ class Broker:
             if messages:
                 await self._cluster.perform(lambda _: leases.release_command(messages))
 
+    # --- cancelling
+
+    async def _poll(self, poll: Poll) -> None:
+        try:
+            ids, removed = await self._cluster.try_once(
+                lambda caller: polls.read(caller, poll, self._core.settings.concurrency > 1))
+        except RaftnetError as error:
+            ids, removed = None if may_heal(error) else set(), []
+        self._core.polled(poll, ids, removed, self._clock())
+
+    async def _cancel(self, cancel: Cancel) -> None:
+        self._core.polling.cancelled(cancel, await self._carry_out(*cancel))
+
+    async def _carry_out(self, queue: str, ids: list[int]) -> bool:
+        """Complete requests to cancel. Returns False if the next poll should try again."""
+        try:
+            await self._cluster.try_once(lambda caller: cancelling.carry_out(caller, queue, ids))
+        except RaftnetError as error:
+            return not may_heal(error)
+        return True
+
+    async def _remove(self, jobs: list[Job]) -> None:
+        leased = [job.message for job in jobs]
+        outcomes = await self._cluster.perform(partial(cancelling.remove_leased, leased=leased))
+        for job, outcome in zip(jobs, outcomes, strict=True):
+            job.outcome = outcome
+        await self._carry_out(leased[0].queue, [message.id for message in leased])
+
     # --- settling
 
     async def _settle(self, settle: Settle) -> None:
@@ -120,6 +162,8 @@ class Broker:
         try:
             if settle.ending == ACK:
                 await self._acknowledge(jobs, settle)
+            elif settle.ending == CANCELLED:
+                await self._remove(jobs)
             elif settle.ending is not None:
                 await self._send(settle.ending, jobs)
         except RefusedError as error:

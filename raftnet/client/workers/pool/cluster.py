@@ -23,6 +23,7 @@ from raftnet.errors import ErrorCode, NoAnswerError, RefusedError
 from raftnet.wire.slots import slot_of
 
 _CLOSE_S = 5.0              # long enough for a failover
+_REDIAL_S = 0.2
 _CONNECT_S = 1.0            # then an answer from any shard is enough to start
 
 Call = Callable[[CallerState], Operation[Any]]
@@ -34,6 +35,7 @@ class Cluster:
     def __init__(self, client: ClientBase, log: PoolLog) -> None:
         self.timeout_s = None if client._nodes.timeouts.follows else client.timeout_s
         self._nodes = copy.copy(client._nodes)      # bound to the same cluster id
+        self._nodes.redirected = None
         self._runner = AsyncRunner(self._nodes, self.timeout_s, None)
         self._routes = self._runner._routes
         self.client_state = self._runner._client_state
@@ -72,7 +74,6 @@ class Cluster:
         finally:
             asking.cancel()
         for nodes in self._routes.all_nodes():
-            nodes.redirected = None
             nodes.nobody = lambda text: self._retries.report(text.partition(" for up to ")[0])
 
     async def try_once(self, call: Call) -> Any:
@@ -118,5 +119,13 @@ class Cluster:
         return False
 
     async def close(self, limit_s: float = _CLOSE_S) -> None:
-        """Return the messages that cancelled leases have received, and close the connection."""
-        await self._runner._close(limit_s)
+        """Return the messages that cancelled leases have received, and close the connection. If no
+        node can be reached, there is no failover to wait for."""
+        closing = asyncio.create_task(self._runner._close(limit_s))
+        try:
+            while not (await asyncio.wait([closing], timeout=_REDIAL_S))[0]:
+                if all(nodes.is_unreachable for nodes in self._routes.all_nodes()):
+                    return
+            closing.result()
+        finally:
+            closing.cancel()

@@ -7,7 +7,15 @@ from collections.abc import Callable
 from typing import Any
 
 from raftnet.client.workers import channel
-from raftnet.client.workers.core.actions import Extend, Lease, Order, Request
+from raftnet.client.workers.attempts import Policy
+from raftnet.client.workers.core.actions import (
+    Cancel,
+    Extend,
+    Lease,
+    Order,
+    Poll,
+    Request,
+)
 from raftnet.client.workers.core.core import PoolCore
 from raftnet.client.workers.core.jobs import FINISHED, Settings, Worker
 from raftnet.client.workers.pool.broker import Broker
@@ -53,10 +61,12 @@ class Driver:
         elif report[0] in (channel.SUCCEEDED, channel.EXITED):
             core.finished(worker, job, now, has_exited=report[0] == channel.EXITED)
         else:
-            job.task, limit_s = report[2:] or ("", core.settings.time_limit_s)
+            job.task, limit_s, *policy = report[2:] or ("", core.settings.time_limit_s)
+            if policy:
+                job.policy = Policy(*policy)
             core.started(worker, job, report[0] == channel.STARTED_ASYNC, limit_s, now)
-            if job.stopped_for is None:
-                return None if limit_s is None else self._set_timer(job.limit_at)
+            if job.stopped_for is None and not job.message.lost:
+                return self._set_timer(core.stopping.wake_at) if limit_s or policy else None
         if not self._is_turn_due:       # later, so that jobs that finish together share a request
             self._is_turn_due = True
             self._loop.call_soon(self.turn)
@@ -125,7 +135,7 @@ class Driver:
 
     async def finish(self) -> None:
         """Wait until the messages are settled. Call it when all processes have ended."""
-        while tasks := self._tasks(lambda request: not isinstance(request, Extend)):
+        while tasks := self._tasks(lambda request: not isinstance(request, Extend | Poll | Cancel)):
             await asyncio.wait(tasks)
         await self._tracebacks.finish()
         await self._broker.sweeping.finish()

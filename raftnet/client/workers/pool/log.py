@@ -19,6 +19,7 @@ from typing import Any
 from raftnet.client.blocking.stopping import END_S
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.logs import NAME
+from raftnet.client.values.endings import CANCELLED
 from raftnet.client.workers import forwarding
 from raftnet.client.workers.channel import Logged
 from raftnet.client.workers.core.jobs import Job
@@ -72,10 +73,11 @@ class PoolLog:
             fields["retry_in_s"] = delay_s
             text = "retry later" if delay_s is None else f"retry in {delay_s:.10g} s"
             text += " (attempt not counted)" if verb == "release" else ""
-        if reason:
+        if reason and outcome != "cancelled":
             fields["reason"] = reason
             text += ": " + " ".join(reason.split())
-        is_expected = outcome in ("done", "waiting") or outcome == "retry" and job.is_requested
+        is_expected = (outcome in ("done", "waiting", "cancelled")
+                       or outcome == "retry" and job.is_requested)
         self._add(logging.INFO if is_expected and not job.trace else logging.WARNING,
                   f"{name}, attempt {message.deliveries}, {job.duration_s:.3f} s: {text}",
                   job.trace.rstrip(), fields)
@@ -176,6 +178,8 @@ def _outcome(job: Job) -> str:
     assert job.ending is not None
     if job.outcome is None:
         return "unconfirmed"
+    if job.ending == CANCELLED:
+        return "cancelled"
     if job.outcome == Outcome.STALE:
         return "lease expired"
     if job.outcome == Outcome.DEAD_LETTERED:

@@ -14,6 +14,7 @@ from collections.abc import Callable
 from typing import Any
 
 from raftnet.client.workers import channel
+from raftnet.client.workers.attempts import CRASH
 from raftnet.client.workers.channel import Startup
 from raftnet.client.workers.core.actions import Order
 from raftnet.client.workers.core.jobs import Worker
@@ -169,8 +170,8 @@ class WorkerProcess(asyncio.BufferedProtocol):
 
 def _describe_exit(status: int) -> WorkerDiedError:
     if status >= 0:
-        return WorkerDiedError(f"the worker process exited with status {status}")
+        return WorkerDiedError(f"{CRASH}exited with status {status}")
     name = f"signal {-status}"
     with contextlib.suppress(ValueError):
         name = signal.Signals(-status).name
-    return WorkerKilledError(f"the worker process was killed by {name}")
+    return WorkerKilledError(f"{CRASH}was killed by {name}")

@@ -5,6 +5,7 @@ import contextlib
 import dataclasses
 import math
 from collections.abc import Callable, Coroutine
+from difflib import get_close_matches
 from typing import Any
 
 from raftnet.client.base import ClientBase
@@ -44,11 +45,16 @@ class Options(Settings):
 
     function: str | bytes
     setup: str | bytes | None
-    grace_s: float
     max_jobs: int | None
     start_limit_s: float | None
     client_for: Callable[[Endpoint], ClientBase] | None
     tracebacks: bool
+
+
+def _unknown_queue(queue: str, known: list[str]) -> str:
+    like = [each for each in known if each.endswith(f"/{queue}")] or get_close_matches(queue, known)
+    advice = f"did you mean {like[0]!r}? If not," if like else "check the name, or"
+    return f"the app has no queue {queue!r}: {advice} declare it with app.configure({queue!r})"
 
 
 class Supervisor:
@@ -150,6 +156,9 @@ class Supervisor:
             if client_for or not self._options.queues:
                 await self._cluster.connect(queue_name(self._queues[0]))
             self._is_serving = True
+            for queue in self._options.queues if app.queues else ():
+                if queue not in app.queues:
+                    self._log.warn(_unknown_queue(queue, app.queues))
         process.send(self._cluster.endpoint)
 
     async def _tick(self) -> None:

@@ -1,4 +1,4 @@
-"""Runs the jobs of an async function on the one event loop of a worker process.
+"""Runs jobs on the one event loop of a worker process, or in threads that it awaits.
 
 Rules: a job is cancelled when the pool stops it. It is reported as finished only when the tasks,
 threads and processes that it started have ended too. If that takes too long, the pool kills the
@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 import contextvars
 import functools
+import inspect
 import os
 import sys
 import threading
@@ -20,6 +21,7 @@ from typing import Any
 
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.workers import forwarding
+from raftnet.client.workers.asyncstop import AsyncStop
 from raftnet.client.workers.attempts import Cause
 from raftnet.client.workers.channel import (
     PROBE,
@@ -27,17 +29,19 @@ from raftnet.client.workers.channel import (
     Blocker,
     Channel,
     Startup,
-    Stop,
 )
+from raftnet.client.workers.control import Control
 from raftnet.client.workers.functions import Function
-from raftnet.client.workers.loops import loop_of_imports
-from raftnet.client.workers.sessions import session_members
+from raftnet.client.workers.loops import in_thread, loop_of_imports
+from raftnet.client.workers.worker import helpers
 from raftnet.client.workers.worker.isolation import start_thread
 
-Finish = Callable[[LeasedMessage, object, BaseException | None, Cause | None], None]
+Finish = Callable[[LeasedMessage, object, BaseException | None], None]
 _BLOCKED_S = 0.3            # a loop that runs no callback for so long counts as blocked
 _POLL_S = 0.05
-_EXECUTOR = "asyncio"       # the prefix of the default executor's thread names
+_HELPERS_S = 0.5            # for the helpers of a cancelled job that has its process to itself
+_SPARE_THREADS = 32         # asyncio's default executor has at most so many
+_NOTHING = contextlib.nullcontext()
 _PROCESS_EVENTS = {"subprocess.Popen", "os.fork", "os.forkpty", "os.posix_spawn", "os.system"}
 
 
@@ -48,7 +52,7 @@ class _Job:
         self.delivery = delivery
         self.futures: set[asyncio.Future[Any] | Future[Any]] = set()
         self.has_processes = False
-        self._earlier_threads = set(threading.enumerate())
+        self._earlier_threads = threading.enumerate()
 
     def add(self, future: "asyncio.Future[Any] | Future[Any]") -> None:
         self.futures.add(future)
@@ -56,39 +60,43 @@ class _Job:
 
     def is_active(self) -> bool:
         """Return whether any of them may still be running. Every new thread counts as its own."""
-        threads = [thread for thread in set(threading.enumerate()) - self._earlier_threads
-                   if not thread.name.startswith(_EXECUTOR)]
-        if self.futures or threads:
-            return True
-        return self.has_processes and session_members(os.getpid()) != {os.getpid()}
+        return (bool(self.futures) or helpers.has_new_threads(self._earlier_threads)
+                or self.has_processes and helpers.has_processes())
 
 
 _current: contextvars.ContextVar[_Job | None] = contextvars.ContextVar("raftnet job", default=None)
 
 
 class AsyncJobs:
-    """The event loop of a worker process. `threads` is the size of its default executor. `begin`
-    reports the start of a job and returns its time limit, and `finish` reports its end."""
+    """The event loop of a worker process. `begin` reports the start of a job and returns its time
+    limit, and `finish` reports its end. An app uses AsyncStop itself."""
 
-    def __init__(self, channel: Channel, startup: Startup, threads: int | None,
+    def __init__(self, channel: Channel, startup: Startup, is_app: bool, is_async: bool,
                  begin: Callable[[int, LeasedMessage], float | None], finish: Finish) -> None:
         self._channel = channel
         self._begin = begin
         self._is_timing = startup.version < 3       # an older pool sends no Stop
-        self._is_watching = False
-        self._scopes: dict[int, asyncio.Timeout] = {}       # of the running jobs, by delivery
+        self._is_alone = startup.concurrency == 1
+        self._in_threads = not (is_app or is_async or self._is_alone)
+        self._needs_stop = not (is_app or self._in_threads)
+        self._limited: dict[int, tuple[Control, asyncio.Task[Any]]] = {}        # by delivery
         self._finish = finish
         self._runner = asyncio.Runner(loop_factory=loop_of_imports)
         self.loop = self._runner.get_loop()
         self._running: set[asyncio.Task[None]] = set()
         self._owners = weakref.WeakKeyDictionary[Any, int]()        # task -> delivery
-        self._is_tracking = False       # whether the tasks and processes of jobs are noted
-        channel.on_stop = self._on_stop
-        if startup.time_limit_s is not None or threads is not None:
-            self.loop.set_default_executor(_Executor(threads, _EXECUTOR))
+        threads = startup.concurrency + _SPARE_THREADS if is_app or self._in_threads else None
+        if threads or startup.time_limit_s or not getattr(self.loop, "_default_executor", None):
+            self.loop.set_default_executor(_Executor(threads, helpers.EXECUTOR))
+        self.loop.set_task_factory(
+            functools.partial(self._create_task, self.loop.get_task_factory()))
+        sys.addaudithook(_note_process)
 
     def serve(self, function: Function, received: Iterator[Any]) -> None:
         """Start a task for each message. The loop keeps running between jobs."""
+        if self._in_threads:
+            function = functools.partial(_in_thread, function)
+
         def read() -> None:
             for value in received:
                 if value == PROBE:
@@ -120,45 +128,50 @@ class AsyncJobs:
 
     def run_one(self, message: LeasedMessage, coroutine: Awaitable[object]) -> None:
         """Run the coroutine that a plain function has returned."""
-        if not self._is_watching:
-            self._is_watching = True
-            start_thread(self._channel.watch, ())
         self.loop.run_until_complete(self._run(message, lambda _: coroutine))
 
     def close(self) -> None:
         """Cancel the remaining tasks and close the loop."""
         self._runner.close()
 
-    def _on_stop(self, stop: Stop) -> None:
+    def expire(self, delivery: int) -> None:
+        """Cancel a job at its time limit. Any thread may call this."""
         def cancel() -> None:
-            if (scope := self._scopes.pop(stop.delivery, None)) is not None:
-                scope.reschedule(0)
+            if (found := self._limited.pop(delivery, None)) is not None:
+                control, task = found
+                control.causes.append(Cause.TIME_LIMIT)
+                task.cancel()
 
-        if stop.cause is not Cause.SHUTDOWN:        # then the job may use its grace time to finish
-            self.loop.call_soon_threadsafe(cancel)
+        self.loop.call_soon_threadsafe(cancel)
 
     async def _run(self, message: LeasedMessage, function: Function) -> None:
-        job, error, value = _Job(message.delivery), None, None
+        job, error, value, control = _Job(message.delivery), None, None, message._control
         _current.set(job)
         forwarding.delivery.set(job.delivery)
-        self._owners[asyncio.current_task()] = job.delivery
+        task: Any = asyncio.current_task()
+        self._owners[task] = job.delivery
         limit_s = self._begin(STARTED_ASYNC, message)
-        limit = self._scopes[job.delivery] = asyncio.timeout(limit_s if self._is_timing else None)
-        if limit_s is not None and not self._is_tracking:
-            self._is_tracking = True
-            self.loop.set_task_factory(
-                functools.partial(self._create_task, self.loop.get_task_factory()))
-            sys.addaudithook(_note_process)
-        with contextlib.suppress(TimeoutError):
-            async with limit:
-                try:
-                    value = await function(message)
-                except BaseException as found:  # noqa: BLE001  # also sys.exit() and cancellation
-                    error = found
-        self._scopes.pop(job.delivery, None)
-        while limit.expired() and job.is_active():
+        timer = limit_s and self._is_timing and self.loop.call_later(limit_s, self.expire,
+                                                                     job.delivery)
+        self._limited[job.delivery] = control, task
+        try:
+            with AsyncStop(control, task) if self._needs_stop else _NOTHING:
+                value = await function(message)
+        except BaseException as found:  # noqa: BLE001  # also sys.exit() and cancellation
+            error = found
+        self._limited.pop(job.delivery, None)
+        if timer:
+            timer.cancel()
+        if control.causes:
+            await self._await_helpers(job, control.causes, error is not None)
+        self._finish(message, value, error)
+
+    async def _await_helpers(self, job: _Job, causes: list[Cause], has_failed: bool) -> None:
+        is_cancelled, end = has_failed and Cause.CANCELLED in causes, self.loop.time() + _HELPERS_S
+        while (is_cancelled or Cause.TIME_LIMIT in causes) and job.is_active():
+            if is_cancelled and self._is_alone and self.loop.time() > end:
+                helpers.end_all()
             await asyncio.sleep(_POLL_S)
-        self._finish(message, value, error, Cause.TIME_LIMIT if limit.expired() else None)
 
     def _create_task(self, earlier: Any, loop: asyncio.AbstractEventLoop, coroutine: Any,
                      **options: Any) -> asyncio.Task[Any]:
@@ -175,6 +188,14 @@ class AsyncJobs:
         self.loop.call_soon_threadsafe(has_run.set)
         task = None if has_run.wait(_BLOCKED_S) else asyncio.current_task(self.loop)
         return 0 if task is None else self._owners.get(task, 0)
+
+
+async def _in_thread(function: Function, message: LeasedMessage) -> object:
+    found = await in_thread(function, message)
+    if inspect.iscoroutine(found) and (task := asyncio.current_task()):
+        with AsyncStop(message._control, task):
+            return await found
+    return found
 
 
 class _Executor(ThreadPoolExecutor):

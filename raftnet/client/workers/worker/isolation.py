@@ -16,19 +16,32 @@ import sys
 import threading
 from collections.abc import Callable
 
+from raftnet.client.core.logs import warn
+from raftnet.client.workers.interrupting import SIGNAL
 from raftnet.client.workers.signals import NUMBERS, Signals
 
 # Starts a real thread even after the user's code has applied the patches of gevent or eventlet.
 # `threading` does not list it, because gevent's patch fails during an import if it finds a thread.
 start_thread = _thread.start_new_thread
 _SIGNALS_MAX = 400          # more than a socket holds
+DEBUGGING = ("a worker cannot read the keyboard: to debug a task, call it directly or inside "
+             "`with app.testing():`, or set PYTHONBREAKPOINT to a remote debugger")
 
 
 def isolate(wait_for_pool: Callable[[], object]) -> None:
     """Prepare this process for jobs. `wait_for_pool` returns when the pool has died."""
     _ignore_signals()
     _write_whole_lines()
+    if sys.breakpointhook is sys.__breakpointhook__:
+        sys.breakpointhook = _skip_breakpoint
     start_thread(_end_after, (wait_for_pool,))
+
+
+def _skip_breakpoint(*args: object, **kwargs: object) -> object:
+    if os.environ.get("PYTHONBREAKPOINT"):
+        return sys.__breakpointhook__(*args, **kwargs)      # noqa: T100
+    warn(f"breakpoint() is skipped, because {DEBUGGING}")
+    return None
 
 
 def take_stdin() -> Callable[[], object]:
@@ -104,7 +117,7 @@ class SignalCounter:
         """Return the number of signals so far."""
         with contextlib.suppress(OSError):      # there is none
             numbers = self._reader.recv(_SIGNALS_MAX)
-            self._count += len(numbers)
+            self._count += len(numbers) - numbers.count(SIGNAL)
         return self._count
 
     def has_none_since(self, count: int) -> bool:

@@ -7,12 +7,17 @@ import {count, number} from "./text.js";
 const BATCH = 500; // ids per request; nginx limits a URL to 8 KiB by default
 const action = (verb, done, route, one, isFinal) => ({verb, done, route, one, isFinal});
 const CANCEL = action("Cancel", "Cancelled", "cancel", "Cancel", true);
+const STOP = {
+  ...action("Stop", "Stopping", "cancel", "Stop", true),
+  query: "&running=true",
+  effect: "A worker pool stops the job and its children, without a retry. This cannot be undone.",
+};
 export const ACTIONS = {
   ready: [CANCEL],
   scheduled: [action("Run", "Made ready", "promote", "Run now"), CANCEL],
   retrying: [action("Retry", "Made ready", "promote", "Retry now"), CANCEL],
   waiting: [action("Run", "Made ready", "promote", "Run now"), CANCEL],
-  running: [],
+  running: [STOP],
   behind: [CANCEL],
   dead: [
     action("Retry", "Retried", "redrive", "Retry now"),
@@ -34,9 +39,9 @@ const SKIPPED = {
 };
 
 // Returns the outcome of each message for which the action failed. Throws if the request failed.
-async function send({route}, path, ids) {
+async function send({route, query = ""}, path, ids) {
   const headers = {Accept: "application/json"};
-  const response = await fetch(`queues/${path}/${route}?ids=${ids}`, {
+  const response = await fetch(`queues/${path}/${route}?ids=${ids}${query}`, {
     method: "POST",
     headers,
   }).catch(() => {
@@ -55,7 +60,7 @@ async function send({route}, path, ids) {
 export async function actOnOne(action, path, id) {
   const question = {
     title: `${action.verb} message ${id}?`,
-    text: "The message is removed for good. This cannot be undone.",
+    text: action.effect ?? "The message is removed for good. This cannot be undone.",
     button: `${action.verb} message`,
     no: "Keep it",
   };
@@ -108,7 +113,7 @@ function confirm(action, {ids, origins}, {name, noun, scope}) {
       ACTIONS.dead.includes(action) &&
         ordinary > 0 &&
         `This includes ${count(ordinary, "message that is not a dead letter", "messages that are not dead letters")}.`,
-      EFFECTS[action.route],
+      action.effect ?? EFFECTS[action.route],
     ]
       .filter(Boolean)
       .map(line => h("span", {class: "sentence-line"}, line)),
