@@ -4,12 +4,14 @@ name of a function, and `app` has the tasks."""
 import asyncio
 import itertools
 import os
+import signal
 import socket
 import subprocess
 import sys
 import threading
 import time
 
+from raftnet.client.workers.interrupting import SIGNAL
 from raftnet.tasks import (
     App,
     Cancelled,
@@ -50,6 +52,7 @@ async def arun(message):
 
 
 def pid(_, __):
+    signal.raise_signal(SIGNAL)     # as if it came late, for an earlier job
     return os.getpid()
 
 

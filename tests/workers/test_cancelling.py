@@ -56,8 +56,9 @@ class Functions(StopCase):
                 self.assertFalse((job := self.running(name)).cancel())
                 self.assert_stops(job)
                 self.assertFalse(job.cancel(running=True))
+        self.assertEqual((after := self.ended(self.queue.submit("pid"))).state, "done")
         if is_running(os.getpid()):     # else the worker cannot tell that it has no children
-            self.assertEqual(self.ended(self.queue.submit("pid")), before)
+            self.assertEqual(after, before)
         self.assertEqual(list(self.client.kv_list("jobs/stop/")), [])
         self.until(lambda: [each["outcome"] for each in self.logged()].count("cancelled") == 3,
                    "they are logged")
