@@ -47,6 +47,9 @@ class Seeds(unittest.TestCase):
              "STALE", "DEAD_LETTERED", "the pool stopped before the job finished"},
             run(range(runs(40, 300))).keys())
 
+    def test_a_cancel_meets_a_kill_a_time_limit_and_a_requeue(self):
+        self.assertIn("cancelled", run([2935, 7555, 17855]))
+
     def test_a_seed_is_repeatable(self):
         self.assertEqual(run(range(3)), run(range(3)))
 

@@ -88,7 +88,7 @@ class World:
                        for found in (self.store.queue(queue).describe() for queue in self.queues))
 
     def _is_idle(self):
-        return not self.core.jobs and self._is_drained()
+        return not (self.core.jobs or self._backlog) and self._is_drained()
 
     def _check_slots(self):
         """An idle pool must wait at each queue, and be able to fill its workers again."""

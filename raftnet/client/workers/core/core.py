@@ -11,7 +11,14 @@ from raftnet.client.calls.consuming import EXTENDS
 from raftnet.client.values.endings import ACK, Ending
 from raftnet.client.values.results import JobResult
 from raftnet.client.workers.attempts import Cause, ending_of
-from raftnet.client.workers.core.actions import Action, Extend, Order, Poll, Settle
+from raftnet.client.workers.core.actions import (
+    Action,
+    Extend,
+    Order,
+    Poll,
+    Requeue,
+    Settle,
+)
 from raftnet.client.workers.core.batching import Batching
 from raftnet.client.workers.core.jobs import (
     READY,
@@ -205,6 +212,8 @@ class PoolCore:
                 job.stopped_for, job.kill_at = None, math.inf
                 self.jobs.move(job, READY)
                 self.jobs.by_state[READY].move_to_end(job, last=False)
+                if job.is_cancelled:
+                    self._drop(job, now)
             else:
                 cause = job.stopped_for if worker.is_killed else None
                 self._end(worker, job, _ending(job, cause or Cause.CRASHED, how), None, now)
@@ -230,6 +239,8 @@ class PoolCore:
         self._batching.answered(settle, now)
         for job in settle.replacements:
             self.jobs.move(job, READY)
+            if job.is_cancelled:
+                self._drop(job, now)
         for job in settle.jobs:
             if has_moved:
                 self._batching.add(job, now, has_moved)
@@ -239,6 +250,10 @@ class PoolCore:
                 if job.is_cancelled or not is_done:
                     self.polling.due[job.message.queue] = None
                 self.leasing.answered(job.message.queue)
+
+    def requeued(self, requeue: Requeue) -> None:
+        self.leasing.requeued(requeue)
+        self.polling.due |= dict.fromkeys(job.message.queue for job in requeue.jobs)
 
     def extended(self, extend: Extend, stale: list[Job]) -> list[Job]:
         """Answer an Extend, and return the jobs that have lost their lease. The first stale answer

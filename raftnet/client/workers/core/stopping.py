@@ -62,7 +62,9 @@ class Stopping:
                     job.limit_at = math.inf
                     self.stop(worker, job, Cause.TIME_LIMIT, now + CANCEL_S * job.is_async)
                 if job.stopped_for is not None and job.kill_at <= now:
-                    self._on_overdue(worker, job.stopped_for, now)
+                    skips_probe = job.is_cancelled and job.stopped_for is Cause.TIME_LIMIT
+                    self._on_overdue(worker, Cause.CANCELLED if skips_probe else job.stopped_for,
+                                     now)
                 deadlines += job.soft_at, job.limit_at, job.kill_at
             if worker.probed_until <= now:
                 self.kill(worker, Cause.TIME_LIMIT)

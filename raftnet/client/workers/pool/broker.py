@@ -111,7 +111,7 @@ class Broker:
         except RefusedError as error:
             if not is_too_old(error):       # else they stay, because a nack would use an attempt
                 raise
-        self._core.leasing.requeued(requeue)
+        self._core.requeued(requeue)
 
     async def _refund(self, messages: list[LeasedMessage]) -> None:
         """An older cluster cannot refund, so it gets only the messages of queues without a rate."""
