@@ -90,6 +90,7 @@ class ValueTest(unittest.TestCase):
             producer, reader, *workers = rng.choices(tasks, k=4)
             with tasks[1].app.testing() as cluster:
                 tasks[0].app._given = cluster
+                tasks[0].app.describe = tasks[1].app.describe       # for today's TestCluster
                 id = producer.enqueue(value).id
                 for worker, seconds in zip(workers, (0, 2)):
                     cluster._app = worker.app
