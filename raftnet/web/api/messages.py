@@ -31,6 +31,7 @@ from raftnet.web.api.routes import IDEMPOTENCY_KEY, Answer, Parameter, Route
 from raftnet.web.api.schemas import LINES, as_json, ref
 from raftnet.web.http.messages import Problem, Response
 from raftnet.wire.commands import Status
+from raftnet.wire.jobs import JOB_QUEUE_BYTES_MAX
 from raftnet.wire.listings import Listed
 from raftnet.wire.queuecommands import Setting
 
@@ -216,6 +217,9 @@ async def cancel(call: Call) -> Response:
 
 def _stops_running(call: Call) -> bool:
     if running := call.given.get("running", False):
+        if len(call.names["queue"]) > JOB_QUEUE_BYTES_MAX:
+            raise Problem(409, f"a queue whose name has more than {JOB_QUEUE_BYTES_MAX} bytes "
+                          "cannot stop running jobs: cancel without `running`")
         # An Idempotency-Key covers only one command. A retry is safe without it.
         call.client, call.has_key = call.service.client, False
     return running

@@ -65,6 +65,7 @@ class ChangeTest(MessagesCase):
         self.assertEqual((found.status, found.body.decode()),
                          (200, f"{a} stopping\n{b} cancelled\n"))
         self.assertEqual(await self.states(), {a: "leased"})
+        self.assertEqual((await self.post(f"/queues/{'q' * 230}/cancel?ids=1&running")).status, 409)
 
     async def test_cancel_and_promote(self):
         a, b, c, d = await self.queue.enqueue_batch(["a", "b", "c", "d"], delay_s=3600)
