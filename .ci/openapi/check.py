@@ -3,8 +3,12 @@ says, and for what it excludes.
 
     python3 .ci/openapi/check.py VENV/bin/schemathesis [MORE ARGUMENTS]
 
-Exit status 0: no answer is another one than the document says. The seed is fixed, and nothing
-depends on speed. More arguments override the defaults: `--seed N` generates other requests.
+Exit status 0: no answer is another one than the document says. More arguments override the
+defaults: `--seed N` generates other requests.
+
+The seed is fixed, but later requests reuse values from earlier responses, which depend on time:
+schedules tick and messages expire. So the check must pass with any seed. Try several after
+changing a route.
 """
 
 import os
@@ -23,7 +27,7 @@ from raftnet.localcluster.processes import (  # from this checkout
 )
 from raftnet.localcluster.webprocess import WebProcess
 
-SEED, EXAMPLES = 1, 60          # of each operation: the same ones on any machine
+SEED, EXAMPLES = 1, 60          # of each operation
 REQUEST_S = 120                 # only a guard against hanging
 # A watch has no end. What changes the members would have nodes connect to addresses that are made
 # up, and end the cluster that is asked.

@@ -1,12 +1,14 @@
 """For schemathesis, which is a client: its valid waits are short ones, or it would take hours, and
-each request has a new key. Jobs go to a queue that accepts them."""
+each request has a new key. Jobs go to a queue that accepts them. `filter_failure` adds two rules
+of the API that JSON Schema cannot express."""
 
 import contextlib
 import itertools
 import re
 import uuid
+from collections.abc import Iterator
 from typing import Any
-from urllib.parse import unquote
+from urllib.parse import parse_qsl, unquote, urlsplit
 
 import schemathesis  # type: ignore[import-not-found]  # only where it runs
 
@@ -15,6 +17,10 @@ _NAME_MAX = 255
 _JOBS = "neither a topic nor a long name"
 _KEY = "Idempotency-Key"
 _KEY_NUMBERS = itertools.count(1)
+_PLAIN = r"([0-9]+(\.[0-9]+)?|true|false)?"
+_SPELLINGS = {"boolean": "(?i)(0|1|true|false|yes|no|on|off)?", "integer": r"\+?\d+",
+              "number": r"(?i)\+?[\d.,]+\s*(ms|s|m|h|d)?"}
+_PARSED_AS = {"every": {"type": "number"}, "ids": {"type": "integer"}}      # unlike their schemas
 
 
 @schemathesis.hook  # type: ignore[untyped-decorator]
@@ -35,3 +41,42 @@ def before_call(_: Any, case: Any, __: Any) -> None:
     with contextlib.suppress(AttributeError, KeyError, TypeError):
         if re.fullmatch(r'"?[0-9A-Za-z]+"?', case.headers[_KEY]):
             case.headers[_KEY] = f'"{uuid.UUID(int=next(_KEY_NUMBERS))}"'
+
+
+@schemathesis.hook  # type: ignore[untyped-decorator]
+def filter_failure(_: Any, failure: Any, case: Any, response: Any) -> bool:
+    """Return False if the response is right although the schema alone suggests otherwise."""
+    values = [*parse_qsl(urlsplit(response.request.url).query),
+              *((name, unquote(str(part))) for name, part in case.path_parameters.items())]
+    match type(failure).__name__:
+        case "RejectedPositiveData":
+            return not _is_over_byte_limit([values, case.body], response)
+        case "AcceptedNegativeData":
+            schemas = {each.name: each.definition["schema"]
+                       for each in case.operation.iter_parameters()} | _PARSED_AS
+            return not any(_is_other_spelling(text, schemas.get(name, {})) for name, text in values)
+    return True
+
+
+def _is_over_byte_limit(sent: object, response: Any) -> bool:
+    """Return whether a text exceeds the limit that the error names, but only in bytes. `maxLength`
+    counts characters."""
+    limit = re.search(r"(?:1 to|at most) (\d+) bytes", response.text)
+    return response.status_code == 400 and limit is not None and any(
+        len(text) <= int(limit[1]) < len(text.encode(errors="replace")) for text in _texts(sent))
+
+
+def _texts(value: object) -> Iterator[str]:
+    if isinstance(value, str):
+        yield value
+    elif isinstance(value, dict | list | tuple):
+        for each in value.values() if isinstance(value, dict) else value:
+            yield from _texts(each)
+
+
+def _is_other_spelling(text: str, schema: dict[str, Any]) -> bool:
+    """Return whether this is a form that the API accepts as the command line does: `5m`, `yes`, or
+    a value with spaces around it."""
+    return not re.fullmatch(_PLAIN, text) and any(
+        re.fullmatch(_SPELLINGS[each["type"]], text.strip())
+        for each in schema.get("anyOf", [schema]) if each.get("type") in _SPELLINGS)

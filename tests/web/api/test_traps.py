@@ -44,6 +44,17 @@ class TrapsTest(ApiCase):
         await self.post("/queues/jobs", packed, content_encoding="gzip")
         self.assertEqual(self.cluster.messages(b"jobs"), [b"a", packed])
 
+    async def test_names_are_limited_in_bytes_not_characters(self) -> None:
+        for method, target, body, status in (
+                ("POST", "/queues/{}", "a", 201), ("POST", "/queues/jobs?group={}", "a", 201),
+                ("PUT", "/queues/jobs/schedules/{}?every=1h", "a", 201),
+                ("POST", "/queues/jobs/schedules/{}/run", None, 201),
+                ("GET", "/schedules?queue={}", None, 200), ("GET", "/kv/{}", None, 404)):
+            with self.subTest(target):
+                answer = await self.ask(method, target.format("%C3%A9" * 127 + "e"), body)
+                self.assertEqual(answer.status, status, answer)
+                await self.refused(400, "255 bytes", method, target.format("%C3%A9" * 128), body)
+
     async def test_a_partial_upload(self) -> None:
         await self.put("/kv/k", "whole")
         for method, target in (("PUT", "/kv/k"), ("POST", "/queues/jobs")):
