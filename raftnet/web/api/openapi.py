@@ -9,6 +9,7 @@ from typing import Any
 from raftnet import VERSION
 from raftnet.client.values.checks import U64_MAX
 from raftnet.config import WireConfig
+from raftnet.errors import RaftnetError
 from raftnet.web import idempotency
 from raftnet.web.api import rights
 from raftnet.web.api.routes import IDEMPOTENCY_KEY, Answer, Parameter, Route, Schema
@@ -71,7 +72,8 @@ def document(routes: Iterable[Route], has_tokens: bool = False) -> dict[str, Any
     components = {"schemas": COMPONENTS} | ({"securitySchemes": _SCHEMES} if has_tokens else {})
     return {"openapi": "3.1.0",
             "info": {"title": "raftnet", "version": VERSION, "description":
-                     "A replicated message queue and key-value store."},
+                     "A replicated message queue and key-value store. Each `maxLength` also "
+                     "limits the number of bytes in UTF-8."},
             "paths": paths, "components": components}
 
 
@@ -107,8 +109,18 @@ def _parts(route: Route) -> list[dict[str, Any]]:
 
 
 def _parameter(parameter: Parameter) -> dict[str, Any]:
+    marks = {"required": parameter.is_required, "allowEmptyValue": _needs_no_value(parameter)}
     return {"name": parameter.name, "in": "query", "description": parameter.text,
-            "schema": parameter.schema} | ({"required": True} if parameter.is_required else {})
+            "schema": parameter.schema} | {name: True for name, is_set in marks.items() if is_set}
+
+
+def _needs_no_value(parameter: Parameter) -> bool:
+    """Return whether a flag or number may be given by its name alone, as in `?peek`."""
+    try:
+        parameter.read("")
+    except RaftnetError:
+        return False
+    return parameter.schema.get("type") != "string"
 
 
 def _headers(route: Route) -> list[dict[str, Any]]:

@@ -45,6 +45,12 @@ class DocumentTest(unittest.TestCase):
         answers = openapi.document(ROUTES)["paths"]["/healthz"]["get"]["responses"]
         self.assertEqual(set(answers["503"]["content"]), {"text/plain", "application/problem+json"})
 
+    def test_parameters_that_need_no_value_are_marked(self) -> None:
+        marked = {parameter["name"] for path in openapi.document(ROUTES)["paths"].values()
+                  for operation in path.values() for parameter in operation["parameters"]
+                  if parameter.get("allowEmptyValue")}
+        self.assertEqual(marked, {"lines", "peek", "raw", "running"})
+
     def test_the_manual_has_the_same_table(self) -> None:
         with open(os.path.join(ROOT, "raftnet/docs/http.md"), encoding="utf-8") as file:
             page = file.read()
