@@ -139,8 +139,9 @@ class App(Application):
         self._definitions[name] = definition
         self._task_queues.add(queue := task.options["queue"])
         if retries := policy.attempts - 1 if policy.attempts else policy.retries:
+            option = f"{policy.attempts} attempts" if policy.attempts else f"{retries} retries"
             most = self._deployment.most_retries
-            most[queue] = max(most.get(queue, (0, "")), (retries, name))
+            most[queue] = max(most.get(queue, (0, "")), (retries, f"{name} has {option}"))
         return task
 
     def configure(self, queue: str | None = None, /, **settings: int | Time) -> None:

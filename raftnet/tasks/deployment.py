@@ -19,7 +19,7 @@ class Deployment:
 
     def __init__(self, queue: str) -> None:
         self._key = f"{queue}/schedules"
-        self.most_retries: dict[str, tuple[int, str]] = {}      # by queue, with the task's name
+        self.most_retries: dict[str, tuple[int, str]] = {}      # by queue, with a description
         self._settings: dict[str, dict[str, Any]] = {}
         self._schedules: dict[tuple[str, str], dict[str, Any]] = {}     # by queue and name
 
@@ -72,8 +72,8 @@ class Deployment:
         if scheduled != earlier:
             client.execute([{"put": self._key, "json": scheduled} if scheduled
                             else {"delete": self._key}])
-        for queue, (retries, task) in self.most_retries.items():
+        for queue, (retries, description) in self.most_retries.items():
             if 0 < client.queue(queue).describe().settings["delivery_limit"] <= retries:
                 logging.getLogger("raftnet").warning(
-                    "%s has %d retries, but the delivery limit of its queue allows fewer: add "
-                    "app.configure(%r, delivery_limit=%d)", task, retries, queue, retries + 1)
+                    "%s, but the delivery limit of its queue allows fewer: add "
+                    "app.configure(%r, delivery_limit=%d)", description, queue, retries + 1)

@@ -201,6 +201,10 @@ class DeploymentTest(AppCase):
         with self.assertLogs("raftnet") as logs:
             self.app.deploy()
         self.assertRegex("\n".join(logs.output), r"\AWARNING.*many has 20 retries.*=21\)\Z")
+        self.app.task(name="more", attempts=50)(print)
+        with self.assertLogs("raftnet") as logs:
+            self.app.deploy()
+        self.assertRegex("\n".join(logs.output), r"\AWARNING.*more has 50 attempts.*=50\)\Z")
         self.app.configure(delivery_limit=0)
         with self.assertNoLogs("raftnet"):
             self.app.deploy()
