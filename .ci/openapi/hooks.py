@@ -1,6 +1,6 @@
 """For schemathesis, which is a client: its valid waits are short ones, or it would take hours, and
-each request has a new key. Jobs go to a queue that accepts them. `filter_failure` adds two rules
-of the API that JSON Schema cannot express."""
+each request has a new key. Jobs go to a queue that accepts them. `filter_failure` adds the rules
+of the API that its schemas do not express."""
 
 import contextlib
 import itertools
@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from typing import Any
 from urllib.parse import parse_qsl, unquote, urlsplit
 
+import jsonschema_rs  # type: ignore[import-not-found]  # installed with schemathesis
 import schemathesis  # type: ignore[import-not-found]  # only where it runs
 
 _LONGEST_S = 3600
@@ -34,7 +35,7 @@ def before_call(_: Any, case: Any, __: Any) -> None:
     """Whatever is invalid stays as it is."""
     with contextlib.suppress(AttributeError, KeyError, TypeError, ValueError):
         if 0 < float(str(case.query["wait"])) <= _LONGEST_S:
-            case.query["wait"] = "0.001"
+            case.query["wait"] = 0.001      # a string would make the request count as invalid
     with contextlib.suppress(AttributeError, KeyError, TypeError):
         if "keep" in case.query and 0 < len(unquote(case.path_parameters["queue"])) <= _NAME_MAX:
             case.path_parameters["queue"] = _JOBS
@@ -54,7 +55,8 @@ def filter_failure(_: Any, failure: Any, case: Any, response: Any) -> bool:
         case "AcceptedNegativeData":
             schemas = {each.name: each.definition["schema"]
                        for each in case.operation.iter_parameters()} | _PARSED_AS
-            return not any(_is_other_spelling(text, schemas.get(name, {})) for name, text in values)
+            return not (_is_valid_only_as_read(case) or any(
+                _is_other_spelling(text, schemas.get(name, {})) for name, text in values))
     return True
 
 
@@ -80,3 +82,23 @@ def _is_other_spelling(text: str, schema: dict[str, Any]) -> bool:
     return not re.fullmatch(_PLAIN, text) and any(
         re.fullmatch(_SPELLINGS[each["type"]], text.strip())
         for each in schema.get("anyOf", [schema]) if each.get("type") in _SPELLINGS)
+
+
+def _is_valid_only_as_read(case: Any) -> bool:
+    """Return whether a JSON body violates its schema only in ways that `_as_read` removes."""
+    if case.media_type != "application/json" or _as_read(case.body) == case.body:
+        return False
+    schema = case.operation.get_body_for_media_type(case.media_type).validation_schema
+    is_valid = jsonschema_rs.validator_for(schema).is_valid
+    return is_valid(_as_read(case.body)) and not is_valid(case.body)
+
+
+def _as_read(value: object) -> object:
+    """Round times to milliseconds, and drop an enqueue's empty options, as the library does."""
+    if isinstance(value, list):
+        return [_as_read(each) for each in value]
+    if isinstance(value, dict):
+        optional = ("delay", "priority", "ttl") if "enqueue" in value else ()
+        return {name: _as_read(each) for name, each in value.items()
+                if each or name not in optional}
+    return round(value, 3) if isinstance(value, float) and value > 1 else value

@@ -96,7 +96,7 @@ _SHORT: Schema = {"type": "string", "maxLength": WireConfig().queue_name_bytes_m
 _RECEIPT: Schema = {"type": "string", "pattern": "^[0-9]{1,18}:[0-9]{1,18}$"}
 _RECEIPTS: Schema = {"anyOf": [_RECEIPT, {"type": "array", "items": _RECEIPT, "minItems": 1}]}
 _COUNT: Schema = {"type": "integer", "minimum": 1, "maximum": MachineConfig().dequeue_count_max}
-_LEASE: Schema = {"type": "number", "minimum": 0.001,
+_LEASE: Schema = {"type": "number", "exclusiveMinimum": 0,
                   "maximum": MachineConfig().lease_ms_max / 1000}
 _IDS: Schema = {"type": "array", "items": {**_U64, "minimum": 1}, "minItems": 1,
                 "maxItems": MachineConfig().ids_per_command_max}
