@@ -194,6 +194,15 @@ class CrashRun:
                 + f"; {self._paged_kills} kills of a node with saved pages" * self._has_backlog)
 
 
+def logs_differ(client: Client, addresses: list[str], settled_index: int) -> bool:
+    """Compare the committed logs. Only entries after `settled_index` may be missing from some: TCP
+    can deliver a request from before a partition healed while the logs are being read."""
+    logs = [list(client.log(local=address)) for address in addresses]
+    longest = max(logs, key=len)
+    required = sum(entry.index <= settled_index for entry in longest)
+    return any(log != longest[:max(len(log), required)] for log in logs)
+
+
 def check(cluster: LocalCluster, addresses: list[str], history: History,
           workers: list[Worker], backlog: Backlog | None = None) -> None:
     """When the workers have ended: drain the queue; the history, the digests and the logs of the
@@ -204,11 +213,10 @@ def check(cluster: LocalCluster, addresses: list[str], history: History,
         queue = client.queue(QUEUE)
         while messages := queue.dequeue_many(_DRAIN):
             history.deliver("drain", [(m.id, m.text) for m in messages])
-        cluster.wait_settled(ANSWER_S)      # digests are equal at equal applied index
+        settled = cluster.wait_settled(ANSWER_S)    # digests are equal at equal applied index
         if backlog is not None:
             problems += backlog.violations(cluster, client)
-        elif len({b"".join(entry.data for entry in client.log(local=address))
-                  for address in addresses}) != 1:
+        elif logs_differ(client, addresses, settled[addresses[0]].applied_index):
             problems.append("the nodes' logs differ")
     for node in cluster.nodes:
         if "Traceback" in node.log_text():
