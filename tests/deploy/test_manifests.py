@@ -1,5 +1,8 @@
 """Rules for tools/deploy that long_pods.py cannot see, because only Kubernetes applies them."""
 
+import shutil
+import subprocess
+import sys
 import unittest
 
 from raftnet.cli.commands import ready
@@ -44,6 +47,15 @@ class Manifests(unittest.TestCase):
             self.assertIn("memory", pod["containers"][0]["resources"]["limits"])
         self.assertEqual([volume["secret"]["defaultMode"] for pod in PODS
                           for volume in pod["volumes"] if "secret" in volume], [0o440] * 2)
+
+    @unittest.skipUnless(shutil.which("prlimit"), "needs prlimit")
+    def test_a_greedy_job_fails_before_its_container_reaches_the_limit(self):
+        (worker,) = OBJECTS["Deployment", "raftnet-worker"]["template"]["spec"]["containers"]
+        size = int(worker["resources"]["limits"]["memory"].removesuffix("Gi")) << 30
+        share = size // int(worker["args"][worker["args"].index("--processes") + 1])
+        done = subprocess.run([*worker["command"][:-1], sys.executable, "-c", f"bytes({share})"],
+                              capture_output=True, text=True, check=False)
+        self.assertIn("MemoryError", done.stderr)
 
 
 if __name__ == "__main__":

@@ -24,7 +24,8 @@ spec:
         - name: worker
           # This example prints each message. Use your own image, function and queue.
           image: raftnet
-          command: [raftnet]
+          # Each process gets 384 MiB, because Kubernetes kills all of them at the container's limit.
+          command: [prlimit, --data=402653184, raftnet]
           args: [work, "builtins:print", --queue, example, --processes, "2", --grace, 1m]
           env:
             - name: RAFTNET_URL
@@ -32,7 +33,7 @@ spec:
                 secretKeyRef: {name: raftnet-tokens, key: worker}
           resources:
             requests: {cpu: 100m, memory: 128Mi}
-            limits: {memory: 512Mi}
+            limits: {memory: 1Gi}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
