@@ -19,7 +19,7 @@ from raftnet.tasks.calls import Call
 from raftnet.tasks.checkpoints import TaskError
 from raftnet.tasks.children import ChildError
 from raftnet.tasks.job import TaskJob
-from raftnet.tasks.run import RunningJob
+from raftnet.tasks.runningjob import RunningJob
 from raftnet.tasks.steps import astep, current, report, step, then
 from raftnet.tasks.task import AsyncTask, Task
 from raftnet.tasks.waits import agather, areceive, asleep, gather, receive, sleep

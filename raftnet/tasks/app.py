@@ -6,7 +6,16 @@ import inspect
 import sys
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from datetime import tzinfo
-from typing import TYPE_CHECKING, Any, ParamSpec, Protocol, TypeVar, Unpack, overload
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    NotRequired,
+    ParamSpec,
+    Protocol,
+    TypeVar,
+    Unpack,
+    overload,
+)
 
 from raftnet.client import Client, Endpoint, LeasedMessage, MalformedError
 from raftnet.client.core.endpoint import SecretFiles
@@ -15,21 +24,23 @@ from raftnet.client.values.times import Time
 from raftnet.client.workers.application import Application
 from raftnet.client.workers.attempts import DEFAULT_POLICY, Policy
 from raftnet.client.workers.loops import in_thread
+from raftnet.tasks import builtin, discovery, sending, surroundings
 from raftnet.tasks.calls import (
     TIME_LIMIT,
     Call,
-    Operation,
     TaskOptions,
     checked_body,
     listed,
-    merged,
     read_body,
 )
 from raftnet.tasks.connection import Connection
-from raftnet.tasks.deployment import Deployment
+from raftnet.tasks.deployment import Deployment, Rule
+from raftnet.tasks.headers import Source
+from raftnet.tasks.hooks import Hook
 from raftnet.tasks.job import TaskJob, apps
 from raftnet.tasks.policies import PolicyOptions, policy_of
-from raftnet.tasks.run import Definition, Hook, Run, active
+from raftnet.tasks.run import Definition, Run, active, is_async
+from raftnet.tasks.runningjob import RunningJob
 from raftnet.tasks.signatures import Signature
 from raftnet.tasks.task import AsyncTask, BaseTask, Task, checked
 
@@ -44,6 +55,8 @@ _LIMIT_S_MAX = 1e9
 
 class _Options(PolicyOptions, TaskOptions):
     """The options of App.task, except its name."""
+
+    on_failure: NotRequired[Callable[[RunningJob, str], object] | None]
 
 
 class _Decorator(Protocol):
@@ -61,17 +74,27 @@ class App(Application):
     `servers`, `timeout_s`, `secret`: as for Client.
     `around`: each task runs inside the context manager `hook(current())` of each hook.
     `defaults`: options of `task` for all tasks that do not set them.
+    `headers`: a function whose result is added to the headers of each enqueued call.
+    `on_commit`: an enqueue inside a Django transaction takes effect only if and when that commits.
+    `qualified_names`: the default name of a task includes its module.
     """
 
     def __init__(self, name: str = "default", servers: list[str] | str | Endpoint | None = None,
                  timeout_s: Time | None = None, *, secret: SecretFiles = None,
-                 around: Iterable[Hook] = (), defaults: Mapping[str, Any] | None = None) -> None:
+                 around: Iterable[Hook] = (), defaults: Mapping[str, Any] | None = None,
+                 headers: Source | None = None, on_commit: bool = False,
+                 qualified_names: bool = False) -> None:
         queue_name(name)
+        if not (headers is None or callable(headers) and not is_async(headers)):
+            raise TypeError(f"headers must be a plain function that returns a dict of strings, not "
+                            f"{headers!r:.100}")
         if not isinstance(defaults, Mapping | None):
             raise TypeError(f"defaults must be a dict of task options, not {defaults!r:.100}")
         self._defaults = dict(defaults or {})
         self._options = {"queue": name, "keep": _KEEP_S} | _split(self._defaults, "defaults")[1]
-        self.name, self.around = name, list(around)
+        self.name, self.around, self.headers = name, list(around), headers
+        self._on_commit, self._qualified_names = on_commit, qualified_names
+        self._to_discover: list[tuple[str, ...]] = []
         self.__module__ = sys._getframe(1).f_globals.get("__name__", "")    # for pickle
         self._names_cluster = servers is not None or secret is not None
         self._own = Connection(lambda: Client(servers, timeout_s, secret=secret))
@@ -79,7 +102,7 @@ class App(Application):
         self._definitions: dict[str, Definition] = {}
         self._described: tuple[LeasedMessage | None, dict[str, Any] | None] = None, None
         self._task_queues = {name}
-        self._deployment = Deployment(name)
+        self._deployment = Deployment(lambda: name)
         apps[self] = None
 
     def __reduce__(self) -> str:
@@ -101,6 +124,11 @@ class App(Application):
     def client(self) -> Client:
         """The blocking client that the app uses."""
         return self.connection.client
+
+    @property
+    def on_commit(self) -> bool:
+        """Whether an enqueue waits for the commit of Django's transaction."""
+        return self._on_commit
 
     def signature_of(self, task: str) -> Signature | None:
         """Return the converter of a task's values, if the app has a task with this name."""
@@ -125,15 +153,19 @@ class App(Application):
         `retry_on`: any exception but these makes a dead letter at once.
         `backoff`, `backoff_max`: the first and the longest delay of a retry.
         `time_limit`: replaces the pool's. `soft_limit`: raises SoftTimeLimit inside the task.
+        `on_failure`: a worker calls `on_failure(job, reason)` when the job has failed for good.
         `queue`, `priority`, `ttl`: as for Queue.enqueue. `keep`: how long results are stored.
         """
         if function is None:
             return functools.partial(self.task, name=name, **options)
-        name = _checked_name(function, name)
+        name = _checked_name(function, name, self._qualified_names)
+        on_failure = (self._defaults | options).get("on_failure")
         policy, options = _split(self._defaults | options, name)
         if name in self._definitions:
-            raise MalformedError(f"two tasks are named {name}: give one of them name=")
-        definition = Definition(function, Signature(function, name), _is_async(function), policy)
+            raise MalformedError(f"two tasks are named {name}: give one of them name=, or use "
+                                 "App(qualified_names=True)")
+        definition = Definition(function, Signature(function, name), is_async(function), policy,
+                                on_failure)
         task: BaseTask[..., Any] = (AsyncTask if definition.is_async else Task)(
             self, function, name, definition.signature, self._options | options)
         self._definitions[name] = definition
@@ -149,45 +181,76 @@ class App(Application):
         applies them when it starts."""
         self._deployment.configure(self.name if queue is None else queue, settings)
 
+    def discover(self, *packages: str) -> None:
+        """Import these packages with all their modules, or else the module `tasks` of each
+        installed Django app. During an import, this is put off until a pool or a test starts."""
+        if not all(isinstance(name, str) and name.partition(".")[0] for name in packages):
+            raise TypeError('discover takes names of packages, as in app.discover("shop.jobs"), '
+                            f"not {packages!r:.100}")
+        if discovery.is_too_early():
+            self._to_discover.append(packages)
+        else:
+            discovery.load(packages)
+
     def schedule(self, call: Call[Any], *, every: Time | None = None, cron: str | None = None,
-                 zone: str | tzinfo | None = None, name: str | None = None) -> None:
+                 zone: str | tzinfo | None = None, name: str | None = None,
+                 skip_missed: bool = False) -> None:
         """Declare a periodic call, with a rule as for Queue.schedule. Its runs never overlap. Two
-        schedules of one task need a `name`."""
-        self._deployment.schedule(call, name, every, cron, zone)
+        schedules of one task need a `name`. With `skip_missed`, a tick does not run if a newer one
+        is waiting."""
+        self._deployment.schedule(self._call_of(call), name, Rule(every, cron, zone, skip_missed))
+
+    def set_schedule(self, name: str, call: Call[Any], *, every: Time | None = None,
+                     cron: str | None = None, zone: str | tzinfo | None = None,
+                     skip_missed: bool = False) -> None:
+        """Create or replace a schedule in the cluster now. It stays until `remove_schedule`."""
+        (call,) = sending.with_headers([self._call_of(call)], self.headers)
+        self._deployment.set_schedule(self.client, name, call, Rule(every, cron, zone, skip_missed))
+
+    def remove_schedule(self, name: str) -> bool:
+        """Remove a schedule of `set_schedule`. Returns False if there is none with this name."""
+        return self._deployment.remove_schedule(self.client, name)
+
+    def _call_of(self, given: Any) -> Call[Any]:
+        return listed([given])[0]
 
     # --- enqueueing
 
     def enqueue(self, calls: Iterable[Call[Result]]) -> list[TaskJob[Result]]:
         """Enqueue all of the calls or none."""
-        found, operations = self._transaction(calls)
-        return self._jobs(found, self.client.execute(operations)) if found else []
+        found = listed(calls)
+        return self._jobs(found, sending.send(self, found)) if found else []
 
     async def aenqueue(self, calls: Iterable[Call[Result]]) -> list[TaskJob[Result]]:
         """`enqueue` for asyncio."""
-        found, operations = self._transaction(calls)
-        return self._jobs(found, await self.connection.awaited(
-            lambda client: client.execute(operations))) if found else []
+        found = listed(calls)
+        return self._jobs(found, await sending.asend(self, found)) if found else []
 
-    def _transaction(self, calls: Iterable[Call[Any]]) -> tuple[list[Call[Any]], list[Operation]]:
-        found, now = listed(calls), self.connection.now()
-        return found, merged(call.operation(now) for call in found)
-
-    def _jobs(self, calls: list[Call[Any]], ids: list[list[int]]) -> list[TaskJob[Any]]:
+    def _jobs(self, calls: list[Call[Any]], ids: list[int]) -> list[TaskJob[Any]]:
         return [TaskJob(call.options["queue"], id, self, call.signature)
-                for call, id in zip(calls, (id for some in ids for id in some), strict=True)]
+                for call, id in zip(calls, ids, strict=True)]
 
     @contextlib.contextmanager
-    def testing(self) -> Iterator["TestCluster"]:
-        """Replace the cluster with one in this process, whose time passes only in its `run`."""
+    def testing(self, *, eager: bool = False) -> Iterator["TestCluster"]:
+        """Replace the cluster with one in this process, whose time passes only in its `run`. With
+        `eager`, each enqueue runs the jobs that are ready."""
         from raftnet.tasks.testing import TestCluster  # loads the nodes' state machine
         earlier = self._given, self.event_loop
-        with contextlib.closing(TestCluster(self)) as cluster:
+        with contextlib.closing(TestCluster(self, eager)) as cluster:
             self._given, self.event_loop = cluster, cluster.event_loop
             try:
+                self.prepare()
                 self.deploy()
-                yield cluster
+                with self._test_transactions():
+                    yield cluster
             finally:
                 self._given, self.event_loop = earlier
+
+    def _test_transactions(self) -> contextlib.AbstractContextManager[None]:
+        if not (self._on_commit and "django.db" in sys.modules):
+            return contextlib.nullcontext()
+        from raftnet.tasks.integrations import transactions
+        return transactions.testing()
 
     # --- in a worker process
 
@@ -198,6 +261,14 @@ class App(Application):
     @property
     def endpoint(self) -> Endpoint | None:
         return self._own.client.endpoint if self._names_cluster else None
+
+    def prepare(self) -> None:
+        for packages in self._to_discover:
+            discovery.load(packages)
+        self._to_discover.clear()
+
+    def note_aborted(self, task: str, id: int, queue: str, attempt: int, reason: str) -> None:
+        surroundings.note_aborted(RunningJob(task, id, queue, attempt), reason)
 
     def attach(self, client: Client) -> None:
         self._given = Connection(lambda: client)
@@ -238,16 +309,16 @@ class App(Application):
         (described, body), self._described = self._described, (None, None)
         body = body if body and described is message else checked_body(message.data)
         if (task := self._definitions.get(body["task"])) is None:
-            # The message is retried, because a newer worker may have the task.
-            raise LookupError(f"this worker has no task {body['task']!r:.100}")
-        return Run(task, message, body, self.connection, self.around, self._definitions)
+            return builtin.run_of(message, body, self, self._definitions)
+        return Run(task, message, body, self, self._definitions)
 
 
-def _checked_name(function: Any, name: Any) -> str:
+def _checked_name(function: Any, name: Any, is_qualified: bool) -> str:
     if not callable(function):
         raise TypeError(f"a task must be a function, not {function!r:.100}: pass options by name, "
                         'as in @app.task(name="mail")')
-    name = getattr(function, "__name__", None) if name is None else name
+    if name is None and (name := getattr(function, "__name__", None)) and is_qualified:
+        name = f"{_module_of(function)}.{name}"
     if not isinstance(name, str) or not name:
         raise TypeError(f"the task {function!r:.100} needs a name: pass name= with a string")
     if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
@@ -260,10 +331,21 @@ def _split(options: dict[str, Any], owner: str) -> tuple[Policy, dict[str, Any]]
     if unknown := options.keys() - _Options.__annotations__.keys():
         raise TypeError(f"{owner}: unknown option {min(map(str, unknown))}: besides its name, a "
                         f"task's options are {', '.join(_Options.__annotations__)}")
+    if (function := options.get("on_failure")) is not None:
+        try:
+            with contextlib.suppress(ValueError):       # a built-in function has no signature
+                inspect.signature(function, follow_wrapped=False).bind(None, "")
+        except TypeError:
+            raise TypeError(f"{owner}: on_failure must be a function with the parameters (job, "
+                            f"reason), not {function!r:.100}") from None
     return policy_of(options, owner), checked({name: value for name, value in options.items()
                                                if name in TaskOptions.__annotations__})
 
 
-def _is_async(function: Any) -> bool:
-    return inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(
-        type(function).__call__)
+def _module_of(function: Any) -> str:
+    """Return the name under which a pool imports the function's module, even if it is a script."""
+    if function.__module__ not in ("__main__", "__mp_main__"):
+        return function.__module__
+    found = vars(sys.modules[function.__module__])
+    return (found["__spec__"].name if found.get("__spec__")
+            else inspect.getmodulename(found.get("__file__", "")) or "__main__")

@@ -4,15 +4,16 @@
 import itertools
 import json
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import datetime
-from typing import Any, Generic, TypedDict, TypeVar
+from typing import Any, Generic, Self, TypedDict, TypeVar
 
 from raftnet.client import ErrorCode, RefusedError, Reject
 from raftnet.client.values.options import Tag
 from raftnet.client.values.times import Time
-from raftnet.tasks import notes, tracing
+from raftnet.tasks import headers, notes, tracing
 from raftnet.tasks.forms import loads, parse_float
+from raftnet.tasks.headers import Headers
 from raftnet.tasks.notes import Note
 from raftnet.tasks.signatures import Signature
 
@@ -26,6 +27,10 @@ TIME_LIMIT = "raftnet_time_limit"       # a field of the message
 _NOT_A_TASK = 'the message is not a task: expected JSON such as {"task": "mail", "args": ["ada"]}'
 _DECODER = json.JSONDecoder(parse_float=parse_float)
 _encode = json.JSONEncoder(ensure_ascii=False, allow_nan=False).encode
+
+
+class UniqueError(TypeError):
+    """A unique call cannot be part of a transaction or a schedule."""
 
 
 class TaskOptions(TypedDict, total=False):
@@ -44,7 +49,9 @@ class Options(TaskOptions, total=False):
     at: datetime | None
     group: Tag | None
     dedup: Tag | None
+    unique: Tag | None
     time_limit: Time | None
+    headers: Headers | None
 
 
 @dataclass(frozen=True)
@@ -59,11 +66,24 @@ class Call(Generic[Result_co]):
     signature: Signature | None = field(default=None, compare=False, repr=False)
     notes: Note | None = field(default=None, compare=False, repr=False)
 
+    @property
+    def is_unique(self) -> bool:
+        return self.options.get("unique") is not None
+
+    def with_headers(self, defaults: dict[str, str]) -> Self:
+        """Return the call with these headers, unless it has its own of the same name."""
+        return replace(self, options=self.options | {
+            "headers": defaults | self.options.get("headers", {})}) if defaults else self
+
     def body(self, **more: object) -> bytes:
         """Return the message, with these further fields."""
         fields = {"task": self.task, "args": self.args, "kwargs": self.kwargs, **more}
         if "time_limit" in self.options:
             fields[TIME_LIMIT] = self.options["time_limit"]
+        if "headers" in self.options:
+            fields[headers.FIELD] = headers.strings(self.options["headers"])
+        if "fields" in self.options:        # of another kind of task, such as Django's
+            fields |= self.options["fields"]
         if self.notes:
             fields[notes.FIELD] = notes.pack(self.notes)
         return dumps({name: value for name, value in fields.items() if value})
@@ -102,6 +122,11 @@ def checked_body(data: bytes) -> dict[str, Any]:
         body = _parsed(data)
     except (ValueError, RecursionError) as error:
         raise Reject(f"{_NOT_A_TASK}, but it is not JSON ({error!s:.100})") from None
+    return checked_fields(body)
+
+
+def checked_fields(body: Any) -> dict[str, Any]:
+    """`checked_body` for a message that is already parsed."""
     if type(body) is not dict or type(body.get("task")) is not str:
         raise Reject(f'{_NOT_A_TASK}, but it has no field "task" with a string')
     for name, kind, form in (("args", list, "an array"), ("kwargs", dict, "an object")):
@@ -132,6 +157,9 @@ def listed(calls: Iterable[Call[Result_co]]) -> list[Call[Result_co]]:
     for call in found:
         if not isinstance(call, Call):
             raise TypeError(f"expected a call, not {type(call).__name__}: write task.bind(...)")
+        if call.is_unique:
+            raise UniqueError(f"a call of {call.task} has the option unique, which works only in "
+                              "task.using(unique=...).enqueue(...): enqueue it that way")
     _check_count(len(found), CALLS_MAX, "calls")
     return found
 

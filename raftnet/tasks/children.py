@@ -36,7 +36,7 @@ from raftnet.tasks.progress import Pending, TimedOut, is_due
 from raftnet.wire.queuecommands import Setting
 
 CHECK_S_MIN, CHECK_S_MAX = 5.0, 600.0
-_MARKER_S = 365 * DAY_S
+MARKER_S = 365 * DAY_S
 _markers = itertools.count()
 Entry = dict[str, Any]
 
@@ -92,7 +92,7 @@ def _enqueue(store: Checkpoints, key: str, calls: Sequence[Call[Any]], end: floa
     entry = {"tasks": _runs(call.task for call in calls), "calls": matching.digests(calls),
              "queues": _runs(call.options["queue"] for call in calls), "since": now,
              "marker": marker, **({} if end is None else {"until": end})}
-    found = store.save({key: entry}, {"put": marker, "value": "", "ttl": _MARKER_S},
+    found = store.save({key: entry}, {"put": marker, "value": "", "ttl": MARKER_S},
                        *(each | {"delay": DELAY_MAX_S} for each in operations))
     store.note({key: entry | {"ids": [id for ids in found[1:] for id in ids]}})
 

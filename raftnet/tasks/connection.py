@@ -26,6 +26,8 @@ def _close_clients() -> None:
 class Connection:
     """A blocking client, which is created on first use, and an AsyncClient for each event loop."""
 
+    is_testing = False
+
     def __init__(self, connect: Callable[[], Client]) -> None:
         self._connect = connect
         self._warnings: set[str] = set()
@@ -41,6 +43,12 @@ class Connection:
     def now(self) -> float:
         """Return the Unix time."""
         return time.time()
+
+    def enqueued(self) -> None:
+        """Note that the program has enqueued calls."""
+
+    async def aenqueued(self) -> None:
+        """`enqueued` for asyncio."""
 
     def warn_once(self, text: str) -> None:
         """Log a warning, unless this connection has logged it before."""

@@ -20,7 +20,7 @@ from pathlib import Path
 from types import NoneType, UnionType
 from typing import Any, NamedTuple, SupportsFloat, SupportsInt
 
-from raftnet.tasks import hints, models
+from raftnet.tasks import hints
 from raftnet.tasks.fitting import (
     ATOMS,
     Convert,
@@ -37,6 +37,7 @@ from raftnet.tasks.fitting import (
     wrong,
 )
 from raftnet.tasks.forms import FORMS, Form, Number, extended_form, loads, whole_number
+from raftnet.tasks.integrations import models
 
 # The classes of JSON's own single values, with the description of each.
 PLAIN: dict[type, str] = {NoneType: "null", bool: "true or false", int: "a whole number",

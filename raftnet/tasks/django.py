@@ -1,61 +1,51 @@
 """A backend for django.tasks, and the `app` that runs its tasks in a worker pool (docs/django.md).
-
-A task is a job whose message has the further field `django`. Its job key has the state and the
-return value. From its first attempt on, the key `QUEUE/django/ID` has its record: the message's
-fields with the times, workers and errors. A record is written only with the job's lease.
 """
 
 import contextlib
+import functools
 import importlib
 import json
-import os
-import socket
-import traceback
-from datetime import UTC, datetime
 from typing import Any
 
-import django
-from asgiref.sync import async_to_sync, iscoroutinefunction
-from django.apps import apps
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
-from django.db import connections
 
-from raftnet.client import JobError, LeasedMessage, Outcome
+from raftnet.client import Client, ErrorCode, JobError, LeasedMessage
+from raftnet.client.core.logs import warn
 from raftnet.client.values.checks import milliseconds
-from raftnet.client.values.endings import TASK_CALLERS, is_request, reason_of
-from raftnet.client.values.receipts import settle
-from raftnet.client.values.storedsteps import KEPT_S
-from raftnet.client.workers.attempts import DEFAULT_POLICY, Policy, is_clean_exit
-from raftnet.client.workers.interrupting import interruptibly
+from raftnet.client.values.endings import reason_of
+from raftnet.client.workers.attempts import Policy
 from raftnet.client.workers.loops import in_thread
 from raftnet.errors import MalformedError, RefusedError
-from raftnet.tasks import values
+from raftnet.tasks import builtin, sending, values
 from raftnet.tasks.app import App
-from raftnet.tasks.calls import Call, Operation, dumps, read_body
-from raftnet.tasks.checkpoints import DELAY_MAX_S, TaskError
-from raftnet.tasks.policies import PolicyOptions, policy_of
-from raftnet.tasks.run import Definition, Run
-from raftnet.tasks.signatures import Signature
+from raftnet.tasks.calls import Call, read_body
+from raftnet.tasks.checkpoints import DELAY_MAX_S
+from raftnet.tasks.connection import Connection
+from raftnet.tasks.deployment import Deployment
+from raftnet.tasks.integrations import databases, projects
+from raftnet.tasks.integrations.delivery import Delivery
+from raftnet.tasks.integrations.djangoapi import (
+    BaseTaskBackend,
+    base,
+    exceptions,
+    signals,
+    task_backends,
+)
+from raftnet.tasks.integrations.records import (
+    Record,
+    Status,
+    datetime_of,
+    new_record,
+    note_error,
+    plain,
+    result_of,
+)
+from raftnet.tasks.policies import PolicyOptions, limit_of, policy_of
 
-if django.VERSION >= (6,):
-    from django.tasks import base, exceptions, signals, task_backends
-    from django.tasks.backends.base import BaseTaskBackend
-    from django.utils.json import normalize_json
-else:
-    from django_tasks import base, exceptions, signals, task_backends
-    from django_tasks.backends.base import BaseTaskBackend
-    from django_tasks.utils import normalize_json
-
-Status = base.TaskResultStatus
-Record = dict[str, Any]
-_DEFAULTS: dict[str, Any] = {"KEEP": "1d", "MODULES": ()} | dict.fromkeys(
-    map(str.upper, PolicyOptions.__annotations__))
+_DEFAULTS: dict[str, Any] = {"KEEP": "1d", "MODULES": (), "ON_COMMIT": False} | dict.fromkeys(
+    ["TIMEOUT", *map(str.upper, PolicyOptions.__annotations__)])
 _LEVELS = (-50, -10, 0, 1, 10, 50, 100)     # Django's lowest priority in raftnet's levels 1 to 7
-_ERRORS_MAX, _TRACEBACK_MAX = 10, 10_000    # a record must fit into one key
-_UNTYPED = Signature(lambda *args, **kwargs: None, "the task")
-_CALLERS = (*TASK_CALLERS, "django.tasks.", "django.utils.json.", "django_tasks.", "asgiref.",
-            "concurrent.futures.")
 
 
 class Backend(BaseTaskBackend):
@@ -74,25 +64,39 @@ class Backend(BaseTaskBackend):
         if len(options) > len(_DEFAULTS) or not isinstance(self.modules, list | tuple):
             raise ImproperlyConfigured(f"{invalid}: use only {', '.join(_DEFAULTS)}, with a list "
                                        "of module names for MODULES")
+        self.on_commit = options["ON_COMMIT"]
+        if not isinstance(self.on_commit, bool):
+            raise ImproperlyConfigured(f"{invalid}: ON_COMMIT must be True or False")
         try:
+            self.timeout_s = limit_of(options, "TIMEOUT")
             self.policy = policy_of({name.lower(): each for name, each in options.items()}, invalid)
         except (TypeError, MalformedError) as error:
             raise ImproperlyConfigured(str(error)) from None
 
-    def enqueue(self, task: Any, args: Any, kwargs: Any) -> Any:
+    def bind(self, task: Any, args: Any, kwargs: Any, sent: float | None = None) -> Call[Any]:
+        """Return the call of a task, without a delay. Its worker honours `run_after` anyway."""
         self.validate_task(task)
-        name, now = task.module_path, app.connection.now()
-        self.check_module(name)     # now, and not after hours of retries
-        at = task.run_after and task.run_after.timestamp()
-        args, kwargs = _plain([args, kwargs], f"the arguments of {name}")
-        call: Call[Any] = Call(name, args, kwargs, {
+        if self.find(name := task.module_path) is None:     # now, and not after hours of retries
+            raise ImproperlyConfigured(f"a worker cannot find the task {name!r:.200}: assign it to "
+                                       "a variable of the module that defines its function")
+        args, kwargs = plain([args, kwargs], f"the arguments of {name}")
+        return Call(name, args, kwargs, {
             "queue": task.queue_name, "keep": self.keep_s,
             "priority": sum(task.priority >= lowest for lowest in _LEVELS),
-            "delay": min(max((at or now) - now, 0), DELAY_MAX_S)})
-        extras = {"backend": self.alias, "priority": task.priority, "run_after": at, "sent": now}
-        ((id,),) = app.client.execute([call.operation(now, django=extras)])
-        result = _result(task, id, _new_record(vars(call) | {"django": extras}), Status.READY)
+            "fields": {"django": {"backend": self.alias, "priority": task.priority,
+                                  "run_after": task.run_after and task.run_after.timestamp(),
+                                  "sent": sent}}})
+
+    def enqueue(self, task: Any, args: Any, kwargs: Any) -> Any:
+        now = (connection := app.connection_for(self)).now()
+        (call,) = sending.with_headers([self.bind(task, args, kwargs, now)], app.headers)
+        record = new_record(vars(call) | call.options["fields"])
+        delay_s = min(max((record["run_after"] or now) - now, 0), DELAY_MAX_S)
+        (id,) = self.on_commit and sending.hold(connection, [call]) or connection.client.execute(
+            [call.operation(now) | {"delay": delay_s}])[0]
+        result = result_of(task, id, record, Status.READY)
         signals.task_enqueued.send(type(self), task_result=result)
+        connection.enqueued()
         return result
 
     def get_result(self, result_id: str) -> Any:
@@ -101,45 +105,40 @@ class Backend(BaseTaskBackend):
             if self.queues and name not in self.queues or not id.isdecimal() or len(id) > 19:
                 raise LookupError("it is no id of this backend")
             # In this order, because a record is written before its message leaves the queue.
-            queue = app.client.queue(name)
+            queue = (client := app.connection_for(self).client).queue(name)
             listed = queue.inspect(1, id=int(id))[1]
             state, data = queue.job(int(id)).outcome(0)
-            item = app.client.kv_get(f"{name}/django/{int(id)}")
+            item = client.kv_get(f"{name}/django/{int(id)}")
             body = read_body(listed[0].message) if listed else None
             if state == "unknown" or not (item or body):
                 raise LookupError("it has expired, or was cancelled before it started")
-            task = _task(name, record := item.json() if item else _new_record(body or {}))
+            record = item.json() if item else new_record(body or {})
+            task = _backend(record).task_of(name, record)
         except (LookupError, ImportError, MalformedError, ImproperlyConfigured) as error:
             raise exceptions.TaskResultDoesNotExist(result_id) from error
         if state == "done":
-            return _result(task, int(id), record, Status.SUCCESSFUL, json.loads(data or "null"))
+            return result_of(task, int(id), record, Status.SUCCESSFUL, json.loads(data or "null"))
         if state == "failed" and not record["ended"]:       # it crashed, or was cancelled
-            _note_error(record, JobError(data.decode(errors="replace"), state))
+            note_error(record, JobError(data.decode(errors="replace"), state))
         is_running = item and listed and listed[0].state == "leased"
-        return _result(task, int(id), record, Status.FAILED if state == "failed" else
+        return result_of(task, int(id), record, Status.FAILED if state == "failed" else
                        Status.RUNNING if is_running else Status.READY)
 
     def check_module(self, path: str) -> None:
         """Raise ImproperlyConfigured unless a message may make us import this task's module."""
-        allowed = tuple(f"{name}." for name in (
-            *(config.name for config in apps.get_app_configs()), *self.modules))
-        if not path.startswith(allowed) or not all(
-                part.isidentifier() and part != "__main__" for part in path.split(".")):
-            raise ImproperlyConfigured(
-                f"the task {path!r:.200} is not in a module of an installed app: move it there, or "
-                f"add its module to the option MODULES of TASKS[{self.alias!r}]")
+        projects.check_module(path, self.modules, self.alias)
 
+    def find(self, path: str) -> Any:
+        """Return the task with this path, or None."""
+        self.check_module(path)
+        return projects.find_task(path, self.modules, base.Task)
 
-def _plain(value: Any, what: str) -> Any:
-    """Return what Django's rules make of a value, also of a subclass such as SafeString."""
-    return values.encode(json.loads(json.dumps(normalize_json(value))), Any, what)
-
-
-def _new_record(body: dict[str, Any]) -> Record:
-    extras = body["django"] if isinstance(body.get("django"), dict) else {}
-    return {name: body[name] for name in ("task", "args", "kwargs")} | {
-        name: extras.get(name) for name in ("backend", "priority", "run_after", "sent")
-    } | dict.fromkeys(("attempt", "started", "attempted", "ended")) | {"workers": [], "errors": []}
+    def task_of(self, queue: str, record: Record) -> Any:
+        """Return the Django task that a message names, with the options of its enqueue."""
+        if (task := self.find(record["task"])) is None:
+            raise LookupError(f"this worker has no task {record['task']!r:.200}")
+        return task.using(backend=self.alias, queue_name=queue, priority=record["priority"],
+                          run_after=datetime_of(record["run_after"]))
 
 
 def _backend(record: Record) -> Backend:
@@ -148,33 +147,6 @@ def _backend(record: Record) -> Backend:
         raise ImproperlyConfigured(f"TASKS[{alias!r}] has another backend: set its BACKEND to "
                                    f"{__name__}.Backend")
     return backend
-
-
-def _task(queue: str, record: Record) -> Any:
-    """Return the Django task that a message names, with the options of its enqueue."""
-    (backend := _backend(record)).check_module(record["task"])
-    module, _, name = record["task"].rpartition(".")
-    if not isinstance(task := getattr(importlib.import_module(module), name, None), base.Task):
-        raise LookupError(f"this worker has no task {record['task']!r:.200}")   # noqa: TRY004
-    return task.using(backend=backend.alias, queue_name=queue, priority=record["priority"],
-                      run_after=_datetime(record["run_after"]))
-
-
-def _datetime(unix: float | None) -> datetime | None:
-    return None if unix is None else datetime.fromtimestamp(unix, UTC if settings.USE_TZ else None)
-
-
-def _result(task: Any, id: int, record: Record, status: Any, value: object = None) -> Any:
-    is_finished = status in (Status.SUCCESSFUL, Status.FAILED)
-    result = base.TaskResult(
-        task=task, id=f"{task.queue_name}:{id}", status=status, backend=task.backend,
-        args=record["args"], kwargs=record["kwargs"], worker_ids=list(record["workers"]),
-        errors=[base.TaskError(**error) for error in record["errors"]],
-        enqueued_at=_datetime(record["sent"]), started_at=_datetime(record["started"]),
-        last_attempted_at=_datetime(record["attempted"]),
-        finished_at=_datetime(record["ended"] if is_finished else None))
-    object.__setattr__(result, "_return_value", value)
-    return result
 
 
 def _write_result(result: Any) -> Record:
@@ -187,144 +159,111 @@ def _write_result(result: Any) -> Record:
 
 def _read_result(data: Record) -> Any:
     """Return a step's TaskResult as `enqueue` has returned it."""
-    (queue, _, id), record = data["id"].rpartition(":"), _new_record(data)
-    return _result(_task(queue, record), int(id), record, Status.READY)
+    (queue, _, id), record = data["id"].rpartition(":"), new_record(data)
+    return result_of(_backend(record).task_of(queue, record), int(id), record, Status.READY)
 
 
 values.add_handle(base.TaskResult, _write_result, _read_result)
 
 
-def _note_error(record: Record, error: BaseException) -> None:
-    record["errors"] = [*record["errors"], {
-        "exception_class_path": f"{type(error).__module__}.{type(error).__qualname__}",
-        "traceback": "".join(traceback.format_exception(error))[-_TRACEBACK_MAX:]}][-_ERRORS_MAX:]
+def _backends() -> list[Backend]:
+    """Return our backends, with the default one first."""
+    return sorted((each for each in task_backends.all() if isinstance(each, Backend)),
+                  key=lambda each: each.alias != "default")
 
 
-class _BadResult(TaskError):
-    """The task has finished, but its return value cannot be stored."""
-
-
-class _Delivery:
-    """One run of a message. It keeps the record, sends the signals, and settles a failure."""
-
-    def __init__(self, message: LeasedMessage, body: dict[str, Any]) -> None:
-        self._message, self._record = message, _new_record(body)
-        self._backend, self._key = _backend(self._record), f"{message.queue}/django/{message.id}"
-        self._task: Any = None      # stays None if this worker cannot run the message
-        self._value = None
-        self._run = Run(Definition(self._perform, _UNTYPED, False, self._backend.policy), message,
-                        body, app.connection, app.around, {})
-        self._run.is_unable = True
-
-    def run(self) -> None:
-        left_s = (self._record["run_after"] or 0) - app.connection.now()
-        if left_s >= 0.001:         # it is beyond the longest delay, or the clocks differ
-            self._message.client.execute([{"release": self._message,
-                                           "delay": min(left_s, DELAY_MAX_S)}])
-            return
-        try:
-            self._run.call()
-        except BaseException as error:
-            if is_request(error) or not (error is self._run.store.failure or is_clean_exit(error)):
-                self._fail(error)
-            raise
-        if self._run.with_ack and not self._run.progress.waits:
-            self._send(signals.task_finished, Status.SUCCESSFUL)
-
-    def _perform(self, /, *args: Any, **kwargs: Any) -> object:
-        message, now = self._message, app.connection.now()
-        item = message.client.kv_get(self._key)
-        record = self._record = item.json() if item else self._record | {"started": now}
-        is_new = record["ended"] or record["attempt"] != message.deliveries     # else it resumes
-        if is_new:
-            record |= {"attempt": message.deliveries, "attempted": now, "ended": None}
-            record["workers"].append(f"{socket.gethostname()[:50]}:{os.getpid()}")
-            self._run.store.execute([self._put(KEPT_S)])
-        self._task = task = _task(message.queue, record)
-        self._run.is_unable = False
-        if is_new:
-            self._send(signals.task_started, Status.RUNNING)
-        if task.takes_context:
-            args = (base.TaskContext(task_result=_result(task, message.id, record, Status.RUNNING)),
-                    *args)
-        try:
-            value = (async_to_sync(self._run.loops.supervise)(task.acall(*args, **kwargs))
-                     if iscoroutinefunction(task.func)
-                     else interruptibly(task.call, *args, **kwargs))
-        except SystemExit as error:
-            if not (is_clean_exit(error) and self._run.control.is_undisturbed):
-                raise
-            value = None
-        except Exception as error:      # noqa: BLE001  # a reason names the first frame's file
-            trace = error.__traceback__
-            while trace and f"{trace.tb_frame.f_globals.get('__name__')}.".startswith(_CALLERS):
-                trace = trace.tb_next
-            raise error.with_traceback(trace)
-        try:
-            self._value = _plain(value, f"the result of {task.module_path}")
-        except (TypeError, ValueError, RecursionError) as error:
-            raise _BadResult(reason_of(error)) from error
-        record["ended"] = app.connection.now()
-        self._run.with_ack.append(self._put(self._backend.keep_s))
-        return self._value
-
-    def _fail(self, error: BaseException) -> None:
-        message = self._message
-        ending = self._run.control.ending(message, error)
-        if ending.verb == "release" or message.settled or not self._record["attempt"]:
-            return
-        is_last = ending.verb == "reject"
-        _note_error(self._record, isinstance(error, _BadResult) and error.__cause__ or error)
-        self._record["ended"] = app.connection.now()
-        with contextlib.suppress(RefusedError):     # it is too large, or the lease is lost
-            message.client.execute([self._put(self._backend.keep_s if is_last else KEPT_S)],
-                                   when=[{"leased": message}])
-        if settle(message, ending) == Outcome.DEAD_LETTERED and self._task is not None:
-            self._send(signals.task_finished, Status.FAILED)
-
-    def _put(self, ttl_s: float) -> Operation:
-        return {"put": self._key, "value": dumps(self._record), "ttl": ttl_s} if ttl_s else {
-            "delete": self._key}
-
-    def _send(self, signal: Any, status: Any) -> None:
-        signal.send_robust(type(self._backend), task_result=_result(
-            self._task, self._message.id, self._record, status, self._value))
-
-
-def _close_old_connections() -> None:
-    """As Django does around a request. Closing one inside a TestCase would end its transaction."""
-    for connection in connections.all(initialized_only=True):
-        if not connection.in_atomic_block:
-            connection.close_if_unusable_or_obsolete()
+@functools.cache
+def _with_timeout(timeout_s: float) -> Connection:
+    return Connection(lambda: Client(None, timeout_s))
 
 
 class _DjangoApp(App):
+    """Runs Django's tasks, and those of `app.task`. The latter use the default backend's
+    ON_COMMIT and TIMEOUT."""
+
+    def __init__(self) -> None:
+        super().__init__(on_commit=True)
+        self._task_queues.clear()
+        self._deployment = Deployment(self._owner)
+        self._is_prepared = False
+
+    def _owner(self) -> str:
+        """Return a name that a token for the queues may use, and that no other App has."""
+        queues = next((each.queues for each in _backends()), None) or [self.name]
+        return f"{self.name if self.name in queues else min(queues)}/django"
+
+    @property
+    def on_commit(self) -> bool:
+        return any(each.on_commit for each in _backends()[:1])
+
+    @property
+    def connection(self) -> Connection:
+        return self._given or self.connection_for(*(_backends()[:1] if settings.configured else ()))
+
+    def connection_for(self, backend: Backend | None = None) -> Connection:
+        found, timeout_s = super().connection, backend and backend.timeout_s
+        return _with_timeout(timeout_s) if timeout_s and found is self._own else found
+
+    def bind(self, task: Any, /, *args: Any, **kwargs: Any) -> Call[Any]:
+        """Return the call of a Django task, for `schedule`, `set_schedule`, `then` or `gather`."""
+        if not hasattr(task, "get_backend"):
+            raise TypeError(f"expected a task of django.tasks, not {task!r:.100}: write "
+                            "app.bind(task, argument, ...)")
+        if not isinstance(backend := task.get_backend(), Backend):      # as in a test's settings
+            backend = Backend(backend.alias, {"QUEUES": []})
+        return backend.bind(task, args, kwargs)
+
+    def _call_of(self, given: Any) -> Call[Any]:
+        return self.bind(given) if hasattr(given, "get_backend") else super()._call_of(given)
+
     @property
     def queues(self) -> list[str]:
-        return sorted({queue for backend in task_backends.all() if isinstance(backend, Backend)
-                       for queue in backend.queues or [self.name]})
+        return sorted({queue for backend in _backends() for queue in backend.queues or [self.name]}
+                      | set(super().queues))
+
+    def prepare(self) -> None:
+        """Import the modules that may declare schedules. A broken one fails only its own tasks."""
+        projects.set_up()
+        for name in () if self._is_prepared else projects.task_modules():
+            try:
+                importlib.import_module(name)
+            except Exception as error:      # noqa: BLE001  # it may be for another task queue
+                self._deployment.is_complete = False
+                warn(f"cannot import {name}, so no schedule is removed: {reason_of(error)}")
+        self._is_prepared = True
+        super().prepare()
 
     def deploy(self) -> None:
-        if self._deployment.queues:     # its key is outside the prefix of most tokens
+        try:
             super().deploy()
+        except RefusedError as error:       # a pool's token may cover only some of the queues
+            if error.code != ErrorCode.FORBIDDEN or self._deployment.queues:
+                raise
+
+    def _is_djangos(self, body: dict[str, Any]) -> bool:
+        return body["task"] not in self._definitions and body["task"] not in builtin.NAMES and (
+            "." in body["task"] or "django" in body)
 
     def _policy_of(self, body: dict[str, Any]) -> Policy:
-        with contextlib.suppress(Exception):        # the run raises it again
-            return _backend(_new_record(body)).policy
-        return DEFAULT_POLICY
+        if self._is_djangos(body):
+            with contextlib.suppress(Exception):        # the run raises it again
+                return _backend(new_record(body)).policy
+        return super()._policy_of(body)
 
     def __call__(self, message: LeasedMessage) -> object:
-        if (body := read_body(message.data)) is None:
-            return super().__call__(message)        # which rejects it
-        _close_old_connections()
+        if (body := read_body(message.data)) is None or not self._is_djangos(body):
+            return super().__call__(message)
+        databases.close_old()
         try:
-            _Delivery(message, body).run()
+            Delivery(message, body, self, _backend(new_record(body))).run()
         finally:
-            _close_old_connections()
+            databases.close_old()       # also after the receivers of task_finished
         return None
 
     async def run_async(self, message: LeasedMessage) -> object:
-        """Run async tasks in a thread too, so that each job has its own database connections."""
+        """Run Django's async tasks in a thread too, so that each has its own connections."""
+        if (body := read_body(message.data)) is None or not self._is_djangos(body):
+            return await super().run_async(message)
         return await in_thread(self, message)
 
 

@@ -10,6 +10,7 @@ from raftnet.client.values.times import Time
 from raftnet.tasks import events, values
 from raftnet.tasks.connection import Connection
 from raftnet.tasks.forms import parse_float
+from raftnet.tasks.headers import Source
 from raftnet.tasks.run import active
 from raftnet.tasks.signatures import Signature
 
@@ -20,6 +21,10 @@ class Connected(Protocol):
     """An App, as far as its tasks need it."""
 
     name: str
+    headers: Source | None
+
+    @property
+    def on_commit(self) -> bool: ...
 
     @property
     def connection(self) -> Connection: ...

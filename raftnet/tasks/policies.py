@@ -34,7 +34,8 @@ def policy_of(options: Mapping[str, Any], owner: str) -> Policy:
     elif backoff_s is None:
         backoff_s = _BACKOFF_S
     return Policy(options.get("retries"), options.get("attempts"), backoff_s, most_s,
-                  limit_of(options, "soft_limit"), limit_of(options, "time_limit"),
+                  limit_of(options, "soft_limit"), options.get("on_failure") is not None,
+                  limit_of(options, "time_limit"),
                   retry_on=_classes(options.get("retry_on"), owner))
 
 

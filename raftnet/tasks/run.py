@@ -7,13 +7,20 @@ at once. Any other job settles its message itself, in one transaction with all t
 import asyncio
 import contextlib
 import contextvars
+import inspect
 import sys
 import threading
-from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
+from collections.abc import (
+    Awaitable,
+    Callable,
+    Coroutine,
+    Iterator,
+    Mapping,
+)
 from concurrent import futures
 from dataclasses import dataclass
 from types import CoroutineType
-from typing import TYPE_CHECKING, Any, ClassVar, NoReturn
+from typing import TYPE_CHECKING, Any, ClassVar, NoReturn, Protocol
 
 from raftnet.client import (
     Cancelled,
@@ -26,6 +33,7 @@ from raftnet.client import (
 from raftnet.client.values.endings import CANCELLED
 from raftnet.client.values.receipts import settle
 from raftnet.client.values.results import as_json
+from raftnet.client.workers import failures
 from raftnet.client.workers.attempts import (
     DEFAULT_POLICY,
     Cause,
@@ -35,41 +43,30 @@ from raftnet.client.workers.attempts import (
 )
 from raftnet.client.workers.interrupting import interruptibly
 from raftnet.client.workers.reporting import Report
-from raftnet.tasks import children, notes, settling, tracing, wrappers
+from raftnet.tasks import (
+    children,
+    headers,
+    holding,
+    notes,
+    settling,
+    surroundings,
+    ticks,
+    unique,
+    wrappers,
+)
 from raftnet.tasks.calls import Operation, merged
 from raftnet.tasks.checkpoints import FORGIVEN, Checkpoints, Leaving, TaskError
 from raftnet.tasks.connection import Connection
 from raftnet.tasks.events import Inbox
+from raftnet.tasks.headers import Source
+from raftnet.tasks.hooks import Hook, Hooks
 from raftnet.tasks.loops import Loops
 from raftnet.tasks.progress import Pending, Progress, enclosing
+from raftnet.tasks.runningjob import RunningJob
 from raftnet.tasks.signatures import Signature
 
 if TYPE_CHECKING:
-    from raftnet.tasks.commits import Commits
-
-
-class _WithMessage:
-    """Not a field, so that a job can still be compared, pickled and passed to `asdict`."""
-
-    __slots__ = ("_message",)
-
-
-@dataclass(frozen=True, slots=True)
-class RunningJob(_WithMessage):
-    """The result of `current()`. `attempt` starts at 1, and does not count waits. `tick` is the
-    planned Unix time if a schedule has enqueued the job."""
-
-    task: str
-    id: int
-    queue: str
-    attempt: int
-    tick: int | None = None
-
-    @property
-    def cancelled(self) -> bool:
-        """Whether the job should stop now: it is cancelled, past a limit, or has lost its lease."""
-        message = getattr(self, "_message", None)
-        return message is not None and message.cancelled
+    from raftnet.tasks.integrations.commits import Commits
 
 
 @dataclass(frozen=True)
@@ -80,16 +77,27 @@ class Definition:
     signature: Signature
     is_async: bool
     policy: Policy = DEFAULT_POLICY
+    on_failure: Callable[[RunningJob, str], object] | None = None
+
+
+class Owner(Protocol):
+    """An App, as far as its runs need it."""
+
+    around: list[Hook]
+    headers: Source | None
+
+    @property
+    def connection(self) -> Connection: ...
 
 
 UNCOMMITTED = "uncommitted "       # the prefix of an entry; see commits.py
 _NOTHING = contextlib.nullcontext()
-Hook = Callable[[RunningJob], contextlib.AbstractContextManager[Any]]
+_NOT_ENCODED = object()
 active: contextvars.ContextVar["Run | None"] = contextvars.ContextVar("raftnet task", default=None)
 
 
 class Run:
-    """One run of a job. Creating it raises TypeError if the arguments do not fit the function.
+    """One run of a job. With a `fault`, it fails with that instead of calling the function.
 
     `follow_ups` are the enqueues of `then`, and `with_ack` any other operations for the transaction
     that acknowledges the message."""
@@ -97,9 +105,10 @@ class Run:
     in_process: ClassVar[set["Run"]] = set()        # the runs that have not ended
 
     def __init__(self, task: Definition, message: LeasedMessage, body: dict[str, Any],
-                 connection: Connection, hooks: Sequence[Hook],
-                 known: Mapping[str, Definition]) -> None:
-        self.task, self.message, self.body, self.connection = task, message, body, connection
+                 app: Owner, known: Mapping[str, Definition],
+                 fault: Exception | None = None) -> None:
+        self.task, self.message, self.body, self.app = task, message, body, app
+        self.connection = connection = app.connection
         self.known = known      # the app's tasks, by name
         self.store = Checkpoints(message, connection.now)
         self.progress, self.inbox = Progress(self.store), Inbox(self.store)
@@ -110,21 +119,31 @@ class Run:
         self.is_unable = False  # while true, an exception is not the task's fault
         self.control = self.store.control
         self.control.policy = task.policy
-        self._hooks = hooks
+        self._hooks = Hooks(app.around, lambda: self._fault) if app.around else None
         self._commits: Commits | None = None
         self._parent = body["parent"] if isinstance(body.get("parent"), str) else None
-        self._args, self._kwargs = task.signature.decode_arguments(
-            body["args"], body["kwargs"],
-            notes.unpack(body[notes.FIELD]) if notes.FIELD in body else None)
+        self._has_conditions = bool(self._parent) or unique.FIELD in body or ticks.FIELD in body
+        self._fault: Exception | None = fault
+        self._result = _NOT_ENCODED
+        self._identity = message.id, message.deliveries
+        try:
+            self._args, self._kwargs = task.signature.decode_arguments(
+                body["args"], body["kwargs"],
+                notes.unpack(body[notes.FIELD]) if notes.FIELD in body else None)
+        except Exception as error:  # noqa: BLE001  # raised inside the hooks
+            self._args, self._kwargs, self._fault = body["args"], body["kwargs"], fault or error
+
+    @property
+    def headers(self) -> dict[str, str]:
+        return headers.strings(self.body.get(headers.FIELD))
 
     @property
     def job(self) -> RunningJob:
-        message, tick = self.message, str(self.body.get("tick"))
+        (id, attempt), tick = self._identity, str(self.body.get("tick"))
         is_time = tick.isascii() and tick.isdigit() and len(tick) < 20
-        job = RunningJob(self.body["task"], message.id, message.queue, message.deliveries,
+        job = RunningJob(self.body["task"], id, self.message.queue, attempt,
                          int(tick) if is_time else None)
-        object.__setattr__(job, "_message", message)
-        return job
+        return job._detailed(self.message, self._args, self._kwargs, self.headers)
 
     def warn_once(self, text: str) -> None:
         """Log a warning about the task's code, once in each worker process."""
@@ -133,7 +152,7 @@ class Run:
     def watching_commits(self, entry: str) -> contextlib.AbstractContextManager[Any]:
         """Return the context of a step. Its value is true if the step needs a later commit."""
         if self._commits is None and "django.db" in sys.modules:
-            from raftnet.tasks.commits import Commits
+            from raftnet.tasks.integrations.commits import Commits
             self._commits = Commits(self.store)
         return _NOTHING if self._commits is None else self._commits.watching(entry)
 
@@ -169,23 +188,24 @@ class Run:
 
     def call(self, event_loop: Callable[[], asyncio.AbstractEventLoop] | None = None) -> object:
         """Run a plain task. Returns the result if the pool has to acknowledge the message."""
-        if self._parent and self._drop_orphan():
+        if self._has_conditions and self._is_skipped():
             return None
-        value, token = None, active.set(self)
+        value, hooks, token = None, self._hooks, active.set(self)
         self.in_process.add(self)
         self.loops.thread = threading.get_ident()
         try:
-            if self.message.deliveries > 1:
-                self._check_attempts()
-            with self._surroundings():
-                try:
-                    value = interruptibly(self.task.function, *self._args, **self._kwargs)
-                    if type(value) is CoroutineType:    # a plain decorator hides an async function
-                        value = _complete(self.loops.supervise(value), event_loop and event_loop())
-                except BaseException as error:  # noqa: BLE001  # raised again unless it is Leaving
-                    self._raise_unless_leaving(error)
-                self._raise_failure()
-            return self._end(value)
+            with self._integrated():
+                if self.message.deliveries > 1:
+                    self._check_attempts()
+                with hooks.around_plain(self.job, self.warn_once) if hooks else _NOTHING:
+                    try:
+                        value = self._call_function()
+                        if type(value) is CoroutineType:    # a decorator hides an async function
+                            value = _complete(self.supervise(value), event_loop and event_loop())
+                    except BaseException as error:  # noqa: BLE001  # raised unless it is Leaving
+                        self._raise_unless_leaving(error)
+                    self._check_outcome(value)
+                return self._end(value)
         except BaseException as error:
             self._fail(error)
             raise
@@ -196,16 +216,22 @@ class Run:
 
     async def call_async(self) -> object:
         """Run an async task in the same way. Requests are sent from threads."""
-        if self._parent and await asyncio.to_thread(self._drop_orphan):
+        if self._has_conditions and await asyncio.to_thread(self._is_skipped):
             return None
-        value, token = None, active.set(self)
+        value, hooks, token = None, self._hooks, active.set(self)
         self.in_process.add(self)
         try:
-            if self.message.deliveries > 1:
-                self._check_attempts()
-            with self._surroundings(), self._stopping():
-                value = await self.loops.supervise(self.task.function(*self._args, **self._kwargs))
-            return self._end(value) if self._is_plain else await asyncio.to_thread(self._end, value)
+            with self._integrated():
+                if "django.db" in sys.modules and len(self.in_process) == 1:
+                    await surroundings.before_async_job(self.connection.is_testing)
+                if self.message.deliveries > 1:
+                    self._check_attempts()
+                async with hooks.around_async(self.job) if hooks else _NOTHING:
+                    with self._stopping():
+                        value = await self.loops.supervise(self._call_function())
+                    self._check_outcome(value)
+                return (self._end(value) if self._is_plain
+                        else await asyncio.to_thread(self._end, value))
         except BaseException as error:
             if self.control.forced and not self.store.is_used:
                 self._fail(error)       # it sends nothing, and thousands may be stopped at once
@@ -216,25 +242,58 @@ class Run:
             self.in_process.discard(self)
             active.reset(token)
 
+    def _call_function(self) -> Any:
+        if self._fault is not None:
+            raise self._fault
+        return interruptibly(self.task.function, *self._args, **self._kwargs)
+
+    async def supervise(self, coroutine: Awaitable[Any]) -> Any:
+        """Await the coroutine of a task that was called as a plain one, inside the async hooks."""
+        if not (self._hooks and self._hooks.postponed):
+            return await self.loops.supervise(coroutine)
+        async with self._hooks.around_async(self.job):
+            with self._stopping():
+                value = await self.loops.supervise(coroutine)
+                self._check_outcome(value)
+                return value
+        if self.progress.waits:
+            raise Leaving
+
     @property
     def _is_plain(self) -> bool:
         return not (self.store.is_used or self.follow_ups or self.with_ack or self._parent)
 
-    def _drop_orphan(self) -> bool:
+    def _is_skipped(self) -> bool:
         with self._stopping():
-            if children.is_orphan(self.store, self._parent or ""):
-                children.drop(self.store)
+            self._check_conditions()
+        self.control.has_run = not self.message.settled
         return self.message.settled
 
-    def _surroundings(self) -> contextlib.AbstractContextManager[Any]:
-        """Enter the trace and the hooks. They see a failed checkpoint, but not a wait."""
-        if not (self._hooks or tracing.is_needed(self.body)):
-            return _NOTHING
-        with contextlib.ExitStack() as stack:
-            stack.enter_context(tracing.incoming(self.message, self.body))
-            for hook in self._hooks:
-                stack.enter_context(hook(self.job))
-            return stack.pop_all()
+    def _check_conditions(self) -> None:
+        """Settle the message if its task must not run now."""
+        if marker := holding.marker_of(self.body):
+            self._parent = None
+            holding.settle_if_uncommitted(self.store, marker)
+        elif self._parent and children.is_orphan(self.store, self._parent):
+            children.drop(self.store)
+        elif unique.FIELD in self.body:
+            unique.forget(self.message, self.body[unique.FIELD])
+        elif ticks.FIELD in self.body and (tick := self.job.tick):
+            ticks.skip_if_outdated(self.store, str(self.body[ticks.FIELD]), tick)
+
+    def _integrated(self) -> contextlib.AbstractContextManager[Any]:
+        return surroundings.integrated(self.job, self.message, self.body, self.connection.is_testing
+                                       ) if surroundings.are_needed(self.body) else _NOTHING
+
+    def _check_outcome(self, value: object) -> None:
+        """Raise what fails a job although its function has returned, while its hooks can see it."""
+        self._raise_failure()
+        if self._hooks and self.message.is_job and not self.progress.waits:
+            try:
+                self._result = self._encoded(value)
+            except TaskError as error:
+                self._fault = error
+                raise
 
     @contextlib.contextmanager
     def _stopping(self) -> Iterator[None]:
@@ -281,7 +340,8 @@ class Run:
             with self._stopping():
                 settling.suspend(self.store, self.inbox, self.progress.waits)
             return None
-        result = self._encoded(value) if self.message.is_job else None
+        if (result := self._result) is _NOT_ENCODED:
+            result = self._encoded(value) if self.message.is_job else None
         if self.reported:
             self.connection.report(Report(self.message, self.reported, is_final=True))
         if self._is_plain:
@@ -311,10 +371,12 @@ class Run:
 
     def _fail(self, error: BaseException) -> None:
         """Note the facts that decide how the attempt ends. A child settles its message itself, to
-        wake its parent if it is dead. Otherwise, and if a request fails here, the pool does."""
+        wake its parent if it is dead. So does a job with on_failure, which an older pool does not
+        know. Otherwise, and if a request fails here, the pool does."""
         message = self.message
-        self.control.is_own_fault = not (error is self.store.failure or self.is_unable
-                                         or wrappers.is_refused_call(self.task.function, error))
+        self.control.is_own_fault = not (
+            error is self.store.failure or error is self._fault or self.is_unable
+            or wrappers.is_refused_call(self.task.function, error))
         if message.settled or is_clean_exit(error):
             return
         if self._commits is not None:
@@ -327,12 +389,18 @@ class Run:
         if self.reported and (ending == CANCELLED or ending.verb == "reject"):
             self.connection.report(Report(message, self.reported, is_final=True))
         # A stopped job keeps its lease until its threads and processes have ended.
-        if ending.verb == "release" or not self._parent or self.control.forced:
+        if ending.verb == "release" or self.control.forced or not (
+                self._parent or self.task.on_failure):
             return
         with contextlib.suppress(RaftnetError):
-            outcome = settle(message, ending)
-            if outcome == Outcome.DEAD_LETTERED:
+            outcome = (failures.settle_now if self.task.on_failure else settle)(message, ending)
+            if outcome == Outcome.DEAD_LETTERED and self._parent:
                 children.wake(message, message.client.execute(children.take_request(message))[0])
+
+
+def is_async(function: Any) -> bool:
+    return inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(
+        type(function).__call__)
 
 
 def _complete(coroutine: Coroutine[Any, Any, object],

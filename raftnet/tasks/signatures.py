@@ -200,3 +200,6 @@ def _resolved(function: Any, annotation: Any, problems: list[str] | None = None)
     module = sys.modules.get(getattr(inner, "__module__", ""))
     names = getattr(inner, "__globals__", getattr(module, "__dict__", {}))
     return hints.resolve(annotation, names, inner, problems)
+
+
+UNTYPED = Signature(lambda *args, **kwargs: None, "the task")

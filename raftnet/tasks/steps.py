@@ -10,12 +10,13 @@ from raftnet.client import RefusedError
 from raftnet.client.values.storedsteps import VALUE_BYTES_MAX, Entries
 from raftnet.client.workers import reporting
 from raftnet.client.workers.interrupting import interruptibly
-from raftnet.tasks import notes, parts, values
-from raftnet.tasks.calls import CALLS_LIMIT, Call, dumps, listed
+from raftnet.tasks import headers, notes, parts, values
+from raftnet.tasks.calls import CALLS_LIMIT, Call, UniqueError, dumps, listed
 from raftnet.tasks.checkpoints import Leaving, TaskError
 from raftnet.tasks.fitting import HANDLES, show
 from raftnet.tasks.progress import TIME, Step, enclosing
-from raftnet.tasks.run import UNCOMMITTED, Run, RunningJob, active
+from raftnet.tasks.run import UNCOMMITTED, Run, active
+from raftnet.tasks.runningjob import RunningJob
 from raftnet.tasks.signatures import result_annotation
 
 Parameters = ParamSpec("Parameters")
@@ -36,7 +37,8 @@ def running() -> Run:
 
 
 def current() -> RunningJob:
-    """Return the running job's `task`, `id`, `queue`, `attempt`, `tick` and `cancelled`."""
+    """Return the running job's `task`, `id`, `queue`, `attempt`, `tick`, `args`, `kwargs`,
+    `headers` and `cancelled`."""
     return running().job
 
 
@@ -64,13 +66,18 @@ def then(*calls: Call[Any]) -> None:
 
 
 def checked_calls(calls: Iterable[Call[Any]]) -> list[Call[Any]]:
-    """Return the calls as a list. Raises TaskError if there are too many."""
+    """Return the calls with the job's headers. Raises TaskError if they cannot be enqueued."""
     try:
-        return listed(calls)
+        found = listed(calls)
+    except UniqueError as error:
+        raise TaskError(str(error)) from None
     except RefusedError as error:
         if error.limit != CALLS_LIMIT:      # from the task's own generator
             raise
         raise TaskError(str(error)) from None
+    run = running()
+    inherited = headers.from_source(run.app.headers) | run.headers
+    return [call.with_headers(inherited) for call in found]
 
 
 def step(name: str, function: Callable[Parameters, Result], /, *args: Parameters.args,

@@ -5,10 +5,11 @@ import functools
 from collections.abc import Callable, Coroutine, Mapping
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Self, TypeVar, Unpack
+from uuid import UUID
 
-from raftnet.client import Client, MalformedError
-from raftnet.client.values.checks import milliseconds, queue_name
-from raftnet.tasks import tracing
+from raftnet.client import MalformedError
+from raftnet.client.values.checks import milliseconds, queue_name, tag_text
+from raftnet.tasks import headers, sending
 from raftnet.tasks.calls import Call, Options
 from raftnet.tasks.job import Connected, TaskJob, missing_attribute
 from raftnet.tasks.policies import limit_of
@@ -38,11 +39,15 @@ class BaseTask(Generic[Parameters, Result]):
 
     def using(self, **options: Unpack[Options]) -> Self:
         """Return the same task with other options: queue, priority, ttl, keep, delay or at, group,
-        dedup, and a time_limit that is shorter than the task's or the pool's."""
+        dedup or unique, headers, and a time_limit that is shorter than the task's or pool's."""
         other = copy.copy(self)
         other.options = self.options | (changed := checked(options))
         if "delay" in changed:
             other.options.pop("at", None)
+        if "headers" in changed:
+            other.options["headers"] = self.options.get("headers", {}) | changed["headers"]
+        if None not in (other.options.get("unique"), other.options.get("dedup")):
+            raise TypeError("pass either unique or dedup, not both")
         return other
 
     def bind(self, /, *args: Parameters.args, **kwargs: Parameters.kwargs) -> Call[Result]:
@@ -54,12 +59,12 @@ class BaseTask(Generic[Parameters, Result]):
 
     def enqueue(self, /, *args: Parameters.args, **kwargs: Parameters.kwargs) -> TaskJob[Result]:
         """Enqueue a call with these arguments, which `bind` checks."""
-        return self.job(self._sender(self.bind(*args, **kwargs))(self.app.connection.client))
+        return self.job(sending.send(self.app, [self.bind(*args, **kwargs)], True)[0])
 
     async def aenqueue(self, /, *args: Parameters.args,
                        **kwargs: Parameters.kwargs) -> TaskJob[Result]:
         """`enqueue` for asyncio."""
-        return self.job(await self.app.connection.awaited(self._sender(self.bind(*args, **kwargs))))
+        return self.job((await sending.asend(self.app, [self.bind(*args, **kwargs)], True))[0])
 
     def job(self, id: int | str) -> TaskJob[Result]:
         """Return the job with this id in the task's queue. This sends no request."""
@@ -68,13 +73,6 @@ class BaseTask(Generic[Parameters, Result]):
                 raise MalformedError(f"a job's id must be a number, not {id!r:.100}: pass job.id")
             id = int(id)
         return TaskJob(self.options["queue"], id, self.app, self._signature)
-
-    def _sender(self, call: Call[Result]) -> Callable[[Client], int]:
-        options = self.options
-        return lambda client: client.queue(options["queue"]).enqueue(
-            call.body(**tracing.outgoing()), options.get("priority", 0),
-            call.delay(self.app.connection.now()), options.get("ttl", 0), options.get("dedup"),
-            group=options.get("group"), keep_s=options.get("keep", 0))
 
 
 class Task(BaseTask[Parameters, Result]):
@@ -109,6 +107,14 @@ def checked(options: Mapping[str, Any]) -> dict[str, Any]:
                         "one with tzinfo=, or call .astimezone() if it is local time")
     if "time_limit" in found:
         found["time_limit"] = limit_of(found, "time_limit")
+    if "headers" in found:
+        found["headers"] = headers.checked(found["headers"])
+    if (key := found.get("unique")) is not None:
+        if isinstance(key, bool) or not isinstance(key, str | bytes | int | UUID):
+            raise TypeError(f"unique must be a key, such as a user's id, not {key!r:.100}: pass a "
+                            "string, an int or a UUID")
+        found["unique"] = (key.decode(errors="surrogateescape") if isinstance(key, bytes)
+                           else tag_text(key, "unique"))
     if "queue" in found:
         queue_name(found["queue"])
     return found | {name: milliseconds(found[name], name) / 1000

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import contextvars
 import inspect
+import sys
 import threading
 import time as wall
 from collections import Counter
@@ -14,14 +15,16 @@ from typing import Any, TypeVar
 from raftnet.client import Cancelled, Client, LeasedMessage, Listed, MalformedError
 from raftnet.client.values.checks import milliseconds
 from raftnet.client.values.endings import ACK, CANCELLED, is_request
-from raftnet.client.values.receipts import settle
+from raftnet.client.values.receipts import is_acknowledged, settle
 from raftnet.client.values.storedsteps import JobKeys
 from raftnet.client.values.times import Time
 from raftnet.client.workers import reporting
 from raftnet.client.workers.application import Application
 from raftnet.client.workers.attempts import Cause, is_clean_exit
 from raftnet.client.workers.control import control_of
+from raftnet.client.workers.failures import NOTICE
 from raftnet.client.workers.interrupting import Interrupter
+from raftnet.tasks import builtin, holding
 from raftnet.tasks.calls import Call, read_body
 from raftnet.tasks.checkpoints import TaskError
 from raftnet.tasks.connection import Connection
@@ -37,11 +40,14 @@ class TestCluster(Connection):
     """The result of `app.testing()`. `client` is its Client, and `now()` its Unix time."""
 
     __test__ = False        # for pytest
+    is_testing = True
 
-    def __init__(self, app: Application) -> None:
+    def __init__(self, app: Application, is_eager: bool = False) -> None:
         self._memory = MemoryClient()
         super().__init__(lambda: self._memory)
-        self._app = app
+        self._app, self._is_eager = app, is_eager
+        self._runs: list[None] = []         # one item for each `run` that has not returned
+        self._done: list[Call[Any]] = []
         self._began = wall.time()
         self._loop = asyncio.Runner(loop_factory=asyncio.new_event_loop)    # of all async tasks
         self._interrupted = Counter[str]()
@@ -66,12 +72,28 @@ class TestCluster(Connection):
     async def awaited(self, request: Callable[[Client], Result]) -> Result:
         return request(self._memory)
 
+    def enqueued(self) -> None:
+        if self._is_eager and not self._runs:       # else that run finds the new job
+            self.run()
+
+    async def aenqueued(self) -> None:
+        if self._is_eager and not self._runs and "django.db" in sys.modules:
+            from raftnet.tasks.integrations.transactions import in_database_thread
+            await in_database_thread(self.enqueued)()       # which has the test's transaction
+        else:
+            self.enqueued()
+
     def close(self) -> None:
         _outside_any_loop(self._loop.close)
 
     def queued(self) -> list[Call[Any]]:
-        """Return the calls whose jobs have not ended, oldest first."""
-        return _calls([each for each in self._messages() if not each.origin])
+        """Return the calls whose jobs have not ended, oldest first. A call that waits for a
+        database's commit is left out."""
+        return _calls([each for each in self._messages() if not (each.origin or self._holds(each))])
+
+    def done(self) -> list[Call[Any]]:
+        """Return the calls that have succeeded, in the order in which they finished."""
+        return self._done[:]
 
     def dead(self) -> list[Call[Any]]:
         """Return the calls that have become dead letters, oldest first."""
@@ -82,7 +104,15 @@ class TestCluster(Connection):
         task's exception is recorded as in production, and then raised unless `raises` is false.
         Reject and Retry are not raised."""
         end_ms = self._memory.time_ms + milliseconds(time, "time")
-        _outside_any_loop(lambda: self._run_until(end_ms, raises))
+        self._runs.append(None)
+        try:
+            _outside_any_loop(lambda: self._run_until(end_ms, raises))
+        finally:
+            self._runs.pop()
+
+    def _holds(self, message: Listed) -> bool:
+        marker = holding.marker_of(read_body(message.message) or {})
+        return marker is not None and self.client.kv_get(marker) is not None
 
     def _messages(self) -> list[Listed]:
         return [each for name, _ in self.client.queues()
@@ -129,6 +159,7 @@ class TestCluster(Connection):
                 raise
             if raises and ending not in (ACK, CANCELLED) and (isinstance(error, TaskError)
                                                               or not is_request(error)):
+                self._run_on_failure(message)
                 raise
         else:
             if not message.settled:
@@ -136,6 +167,16 @@ class TestCluster(Connection):
         if Cause.CANCELLED in control.causes:
             self._memory.complete_cancel(message)
         self._memory.sweep(message)
+        if is_acknowledged(message) and control.has_run:
+            self._done += _calls_in([message.data])
+
+    def _run_on_failure(self, failed: LeasedMessage) -> None:
+        """Call on_failure before the test gets the task's exception."""
+        queue = self._memory.queue(failed.queue)
+        if any((read_body(first.message) or {}).get("task") == NOTICE
+               for first in queue.inspect(1)[1]):
+            for notice in queue.lease(_LEASE_S):
+                self._run_job(notice, True)
 
     @contextlib.contextmanager
     def _stoppable(self, message: LeasedMessage) -> Iterator[None]:
@@ -161,8 +202,12 @@ class TestCluster(Connection):
 
 
 def _calls(messages: list[Listed]) -> list[Call[Any]]:
-    bodies = [read_body(each.message) for each in sorted(messages, key=lambda each: each.id)]
-    return [Call(body["task"], body["args"], body["kwargs"]) for body in bodies if body]
+    return _calls_in([each.message for each in sorted(messages, key=lambda each: each.id)])
+
+
+def _calls_in(bodies: list[bytes]) -> list[Call[Any]]:
+    return [Call(body["task"], body["args"], body["kwargs"]) for body in map(read_body, bodies)
+            if body and body["task"] not in builtin.NAMES]
 
 
 def _outside_any_loop(function: Callable[[], None]) -> None:

@@ -152,8 +152,11 @@ FLOORS = {
 }
 # The only modules that import more than the standard library; a package stands for its modules.
 _DJANGO = {"django", "django_tasks"}
-THIRD_PARTY = {"raftnet.tasks.django": _DJANGO | {"asgiref"}, "raftnet.tasks.commits": _DJANGO,
+THIRD_PARTY = {"raftnet.tasks.django": _DJANGO | {"asgiref"},
+               "raftnet.tasks.integrations": _DJANGO | {"asgiref", "opentelemetry", "sentry_sdk"},
                "tests.tasks.djangoshop": _DJANGO,
+               "tests.tasks.long_django_apps": _DJANGO | {"asgiref"},
+               "tests.systems.wagtailsite": {"django", "wagtail"},
                "tests.tasks.long_django": _DJANGO, "tests.tasks.long_pydantic": {"pydantic"},
                "tests.tasks.long_libraries": {"django", "numpy"}}
 # Parts that must not know time, chance, threads, sockets or the system.

@@ -13,6 +13,8 @@ DOCUMENTS = {
     "internals/files.md": "tests/wire compares its tables and examples",
     "internals/peers.md": "tests/wire compares its tables and examples",
     "sqs.md": "needs the SDKs: long_with_examples.py and long_with_celery.py in web/sqs run it",
+    "hooks.md": "its examples import each other: tasks/long_manual.py runs it",
+    "migrating.md": "tasks/long_manual.py runs it",
     "stopping.md": "needs FastAPI: tasks/long_manual.py runs it",
     "tasks.md": "needs FastAPI and pytest: tasks/long_manual.py runs it",
     "workflows.md": "needs FastAPI and pytest: tasks/long_manual.py runs it",

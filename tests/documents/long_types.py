@@ -19,8 +19,8 @@ from pathlib import Path
 from tests.documents import blocks
 from tools.processes import ROOT
 
-# The only packages that may be missing. `shop` is the reader's Django project.
-THIRD_PARTY = ("boto3", "celery", "django", "fastapi", "flask", "httpx", "PIL", "shop")
+# The only packages that may be missing. `project` and `shop` are the reader's Django project.
+THIRD_PARTY = ("boto3", "celery", "django", "fastapi", "flask", "httpx", "PIL", "project", "shop")
 _CONFIG = f"""\
 [mypy]
 mypy_path = {ROOT}
@@ -47,6 +47,8 @@ def modules_of(page: str) -> list[str]:
         names = {node.id for each in statements for node in ast.walk(each)
                  if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store)}
         inherited = [*imports, *([] if "client" in names else ["client = Client()"])]
+        if re.match(r"# \w+/", block.text):     # a file of a project has all its imports
+            inherited = []
         found.append("; ".join(inherited) + "\n" * (block.line - 1) + block.text)
         imports += [ast.unparse(each) for each in statements
                     if isinstance(each, ast.Import | ast.ImportFrom)]

@@ -83,3 +83,8 @@ async def mistakes() -> None:
     price.using(dealy=5)                        # type: ignore[call-arg]
     step("price", price, "1")                   # type: ignore[arg-type]
     app.task(retry=3)                           # type: ignore[call-overload]
+    app.task(on_failure=len)                    # type: ignore[arg-type]
+    price.using(headers={"tenant": 7})          # type: ignore[dict-item]
+    price.using(unique=[7])                     # type: ignore[arg-type]
+    App(headers={"tenant": "a"})                # type: ignore[arg-type]
+    app.set_schedule("a", price, every=5)       # type: ignore[arg-type]

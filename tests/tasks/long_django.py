@@ -191,7 +191,7 @@ class Cases:
 
     def test_a_message_imports_only_allowed_modules(self):
         for name, reason in (
-                ("colorsys.rgb_to_hls", "option MODULES"), ("double", "option MODULES"),
+                ("colorsys.rgb_to_hls", "option MODULES"), ("double", "has no task"),
                 ("tests.tasks.djangoshop.tasks2.double", "option MODULES"),
                 ("django.contrib.contenttypes.__main__.run", "option MODULES"),
                 ("django.contrib.contenttypes.models.ContentType", "has no task"),
@@ -268,7 +268,9 @@ class InMemoryTest(Cases, unittest.TestCase):
         with self.assertRaisesRegex(MalformedError, "KEEP"):
             Backend("default", {"OPTIONS": {"KEEP": "long"}})
         with (mock.patch.object(task_backends["default"], "modules", []),
+              mock.patch.dict(sys.modules),
               self.assertRaisesRegex(ImproperlyConfigured, "option MODULES")):
+            del sys.modules[tasks.__name__]
             tasks.double.enqueue(1)
         for value in (object(), float("nan"), "\ud800"):
             with self.assertRaises(TypeError):
@@ -319,26 +321,35 @@ class InThreadsTest(OnNodeTest):
 
 
 class ManualTest(long_frameworks.ProjectCase):
-    """The project of docs/django.md, whose app needs no option MODULES."""
+    """The two projects of docs/django.md, whose app needs no option MODULES."""
 
-    def test_the_examples(self):
-        del self.variables["DJANGO_SETTINGS_MODULE"]
-        self.python("-m", "django", "startproject", "project", ".")
+    def check(self, heading, queue):
+        self.variables.pop("DJANGO_SETTINGS_MODULE", None)
+        type(self).folder = self.folder / queue
         self.write("shop/__init__.py", "")
-        page = [block for block in blocks.read("raftnet/docs/django.md")
-                if block.heading != "Without django.tasks"]     # long_frameworks.py runs those
+        self.python("-m", "django", "startproject", "project", ".")
+        with open(self.folder / "project/settings.py", "a", encoding="utf-8") as file:
+            file.write('INSTALLED_APPS += ["shop"]\n')
+        page = [each for each in blocks.read("raftnet/docs/django.md") if each.heading == heading]
         for block in page:
             if block.language == blocks.PYTHON:
-                path = self.folder / block.text.split()[1]
-                text = block.text if django.VERSION >= (6,) else block.text.replace(
-                    "from django.tasks", "from django_tasks")
-                if path.name == "settings.py":
-                    text = f'{path.read_text("utf-8")}INSTALLED_APPS += ["shop"]\n{text}'
-                path.write_text(text, "utf-8")
+                with open(self.folder / block.text.split()[1], "a", encoding="utf-8") as file:
+                    file.write(block.text if django.VERSION >= (6,) else block.text.replace(
+                        "from django.tasks", "from django_tasks"))
         self.assertIn("Ran 1 test", self.python("manage.py", "test").stderr)
         id = self.python("manage.py", "shell", "-v0", "-c", "from shop.tasks import total; "
                          "print(total.enqueue([1, 2]).id)").stdout.strip()
         (command,) = (block.text for block in page if "raftnet work" in block.text)
-        variable, _, _, *arguments = shlex.split(command.replace("\\\n", ""))
+        variable, _, _, *arguments = shlex.split(command)
         self.python(*WORK, *arguments, "--burst", "--processes", "1", **dict([variable.split("=")]))
-        self.assertEqual(self.client.queue("default").job(int(id.split(":")[1])).result(0), 3)
+        self.assertEqual(self.client.queue(queue).job(int(id.split(":")[-1])).result(0), 3)
+        self.assertEqual([each.name for each in self.client.schedules(queue)],
+                         ["task:shop.tasks.total"])
+        self.assertRegex(self.python(*WORK, *arguments, "--processes", "1", status=2).stderr,
+                         r"\A.*DJANGO_SETTINGS_MODULE.*\n\Z")
+
+    def test_the_backend(self):
+        self.check("With django.tasks", "default")
+
+    def test_an_app(self):
+        self.check("With an App", "shop")

@@ -1,4 +1,4 @@
-"""The programs of tasks.md, workflows.md and stopping.md, with FastAPI, pytest and more.
+"""The programs of the manual's pages about tasks, with FastAPI, pytest and more.
 
     python -m unittest tests.tasks.long_manual
 """
@@ -17,7 +17,7 @@ from tests.documents.terminal import Terminal
 from tests.systems.long_frameworks import LIMIT_S, WORK, ProjectCase
 from tools.processes import HOST, wait_until
 
-BLOCKS = [block for name in ("tasks", "workflows", "stopping")
+BLOCKS = [block for name in ("tasks", "workflows", "stopping", "hooks", "migrating")
           for block in blocks.read(f"raftnet/docs/{name}.md")]
 FILES = {name[1]: block.text for block in BLOCKS if (name := re.match(r"# (\w+\.py)", block.text))}
 ORDER = """
@@ -148,6 +148,7 @@ class ManualTest(ProjectCase):
         for app in ("pictures:app", "payments:app"):
             self.start_pool(app, self.folder,
                             self.variables | {"RAFTNET_SERVERS": terminal.servers})
+        self.python("jobs.py")
         for block in BLOCKS:
             if block.language == blocks.CONSOLE:
                 terminal.read(block)

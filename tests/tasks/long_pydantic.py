@@ -32,8 +32,9 @@ from pydantic import (
 )
 from pydantic.dataclasses import dataclass
 
-from raftnet.tasks import gather, models, receive, then
+from raftnet.tasks import gather, receive, then
 from raftnet.tasks.forms import loads
+from raftnet.tasks.integrations import models
 from raftnet.tasks.signatures import result_annotation
 from raftnet.tasks.values import READING_STORED, decode, encode
 from tests.tasks.randomvalues import (

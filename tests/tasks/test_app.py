@@ -185,9 +185,11 @@ class DeploymentTest(AppCase):
             manual, ("shop", "task:night", "0 3 * * *", "g"),
             ("shop", "task:note", "every 60s", "task:note"),
             ("shop/old", "task:note", "every 5s", "task:note")])
-        self.assertEqual(self.deploy(lambda app, note: app.schedule(note.bind(), every=2)),
-                         [manual, ("shop", "task:note", "every 2s", "task:note")])
-        self.assertEqual((self.deploy(lambda *_: None), list(self.client.kv)), ([manual], []))
+        with self.assertLogs("raftnet") as logs:
+            self.assertEqual(self.deploy(lambda app, note: app.schedule(note.bind(), every=2)),
+                             [manual, ("shop", "task:note", "every 2s", "task:note")])
+            self.assertEqual((self.deploy(lambda *_: None), list(self.client.kv)), ([manual], []))
+        self.assertEqual(sum("removed the schedule 'task:n" in line for line in logs.output), 3)
 
     def test_a_wrong_rule_names_its_schedule_and_removes_no_other(self):
         before = self.deploy(lambda app, note: app.schedule(note.bind(), every=2))

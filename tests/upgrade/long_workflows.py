@@ -14,6 +14,7 @@ from pathlib import Path
 
 import raftnet.tasks
 from raftnet.client import Client
+from raftnet.tasks.holding import Held
 from tests.tasks.generated import simulation
 from tests.tasks.generated.programs import FEATURES
 from tests.thorough import runs
@@ -80,6 +81,20 @@ class GeneratedTest(unittest.TestCase):
         for seed in range(runs(50, 1000)):
             found = simulation.problems(seed, FEATURES - {"events"}, [old, raftnet.tasks])
             self.assertNotIn("stored step repeated", str(found), seed)
+
+
+class HeldTest(unittest.TestCase):
+    def test_an_old_worker_runs_no_held_call_too_early_or_after_a_rollback(self):
+        seen, apps = [], [old.App("shop"), raftnet.tasks.App("shop")]
+        _, note = (app.task(name="note")(lambda value: seen.append(value)) for app in apps)
+        with apps[0].testing() as cluster:
+            cluster.enqueued = lambda: None
+            Held(cluster, [note.bind("rolled back")])
+            Held(cluster, [note.bind("now"), note.using(delay="1h").bind("later")]).commit()
+            cluster.run("59m")
+            self.assertEqual(seen, ["now"])
+            cluster.run("31d", raises=False)
+            self.assertEqual((seen, cluster.queued()), (["now", "later"], []))
 
 
 class PoolsTest(unittest.TestCase):

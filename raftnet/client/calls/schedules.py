@@ -58,17 +58,22 @@ def unschedule(queue: bytes, name: str) -> Command[bool]:
     return Command(schedules.encode_schedule(removed), read_changed)
 
 
-def run(queue: bytes, name: str, now_s: int) -> Steps[int | None]:
-    """Enqueue a schedule's message as a tick at `now_s` would. Returns its id, or None if there
-    is no such schedule."""
+def get(queue: bytes, name: str) -> Steps[schedules.Schedule | None]:
+    """Return a schedule with its message, if it exists."""
     _, found = yield read(
         schedules.encode_schedule_get(queue, short_name(name, "a schedule's name")),
         lambda _, payload: schedules.decode_schedules_result(payload))
-    if not found:
+    return found[0] if found else None
+
+
+def run(queue: bytes, name: str, now_s: int) -> Steps[int | None]:
+    """Enqueue a schedule's message as a tick at `now_s` would. Returns its id, or None if there
+    is no such schedule."""
+    if (found := (yield from get(queue, name))) is None:
         return None
-    return (yield Command(jobs.encode_send(schedules.send_of(found[0], now_s)),
+    return (yield Command(jobs.encode_send(schedules.send_of(found, now_s)),
                           lambda _, payload: queueresults.decode_enqueue_with_result(payload)[0][0],
-                          marked=jobs.encode_send(schedules.send_of(found[0], 0))))
+                          marked=jobs.encode_send(schedules.send_of(found, 0))))
 
 
 def listing(queue: str | None, local: str | None) -> Steps[list[Schedule]]:

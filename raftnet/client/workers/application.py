@@ -25,6 +25,12 @@ class Application(ABC):
     def endpoint(self) -> Endpoint | None:
         """The cluster, if the code names one. Raises MalformedError."""
 
+    def prepare(self) -> None:
+        """Import the modules that declare tasks. Each worker process calls this first."""
+
+    def note_aborted(self, task: str, id: int, queue: str, attempt: int, reason: str) -> None:
+        """Report an attempt that a crash or a time limit has ended. This raises no exception."""
+
     @abstractmethod
     def attach(self, client: Any) -> None:
         """Use this Client from now on. Each worker process calls this before its first job."""

@@ -41,13 +41,14 @@ class Policy(NamedTuple):
     backoff_s: float | None = None
     backoff_max_s: float = 86_400.0
     soft_limit_s: float | None = None
+    has_on_failure: bool = False
     time_limit_s: float | None = None
     call_limit_s: float | None = None       # of one call; it can only shorten the time limit
     retry_on: tuple[type[BaseException], ...] | None = None
 
 
 DEFAULT_POLICY = Policy()
-FOR_POOL = 5        # the number of fields that a worker sends to its pool
+FOR_POOL = 6        # the number of fields that a worker sends to its pool
 _FINAL = {Cause.RETURNED: ACK, Cause.CANCELLED: CANCELLED, Cause.NOT_STARTED: Ending("release")}
 _FIXED = {
     Cause.TIME_LIMIT: Ending("nack", None, "time limit"),

@@ -31,7 +31,7 @@ from raftnet.wire.queueresults import Outcome
 # A running pool starts the workers of the installed release, so a worker speaks every version:
 #   1  commit 962a945
 #   2  commit 05513d5: Logged, EXITED, Described, Deployed, Imported, and a task's name in STARTED
-#   3  Stop, and a Policy in STARTED; the worker no longer times async jobs itself
+#   3  Stop, Aborted, and a Policy in STARTED; the worker no longer times async jobs itself
 VERSION = 3
 PROBE = "probe"             # asks a process with async jobs for a Blocker
 STARTED = 0                 # the function is being called
@@ -74,6 +74,16 @@ class Stop(NamedTuple):
 
     delivery: int
     cause: Cause
+
+
+class Aborted(NamedTuple):
+    """An attempt has failed because its process has died. The next process reports that."""
+
+    task: str
+    id: int
+    queue: str
+    attempt: int
+    reason: str
 
 
 class Imported(NamedTuple):

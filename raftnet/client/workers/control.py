@@ -16,6 +16,7 @@ class Control:
 
     policy = DEFAULT_POLICY
     is_own_fault = False        # the task's function has raised the exception
+    has_run = True              # false if the message was settled without a call of its task
     forgiven = 0                # attempts before the workflow's last stored step
     interrupt: Callable[["Control"], None] | None = None
     has_no_signal: Callable[[], bool] | None = None     # since its start; only for the main thread

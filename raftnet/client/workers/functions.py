@@ -146,6 +146,14 @@ def call_setup(packed: str | bytes) -> None:
                              ) from error
 
 
+def prepare(app: Application) -> None:
+    """Let an app import its tasks."""
+    try:
+        app.prepare()
+    except BaseException as error:
+        raise MalformedError(f"the app's tasks cannot be loaded: {_describe(error)}") from error
+
+
 def unpack(packed: str | bytes, advice: str = "") -> Function:
     """Return the function. `advice` is added to the error if its module raises an exception."""
     if isinstance(packed, str):

@@ -22,6 +22,7 @@ from raftnet.client.values.endings import ACK, CANCELLED, Ending
 from raftnet.client.values.receipts import LeasedMessage, default_consumer, read_leased
 from raftnet.client.values.results import JobResult
 from raftnet.client.values.statuses import check_status, is_too_old
+from raftnet.client.workers import failures
 from raftnet.client.workers.core.actions import (
     Cancel,
     Extend,
@@ -165,7 +166,7 @@ class Broker:
             elif settle.ending == CANCELLED:
                 await self._remove(jobs)
             elif settle.ending is not None:
-                await self._send(settle.ending, jobs)
+                await self._give_back(settle.ending, jobs)
         except RefusedError as error:
             if error.code == ErrorCode.MOVED and settle.leases is not None:
                 return self._core.settled(settle, self._clock(), has_moved=True)
@@ -229,6 +230,17 @@ class Broker:
         plain = encode_lease(self._names[lease.queue], self._lease_ms, lease.count, 0,
                              self._consumer)
         return newest_form(plain) if self._cluster.client_state.takes_newest else plain
+
+    async def _give_back(self, ending: Ending, jobs: list[Job]) -> None:
+        alone = {job: None for job in jobs
+                 if job.policy.has_on_failure and ending.verb != "release"}
+        if together := [job for job in jobs if job not in alone]:
+            await self._send(ending, together)
+        for job in alone:
+            job.outcome, warning = await self._cluster.perform(
+                partial(failures.settle, message=job.message, ending=ending))
+            if warning:
+                self._log.warn(warning)
 
     async def _send(self, ending: Ending, jobs: list[Job]) -> None:
         try:

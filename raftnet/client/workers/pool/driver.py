@@ -37,16 +37,24 @@ class Driver:
         self._tracebacks = Tracebacks(cluster, log)
         self._processes: dict[Worker, WorkerProcess] = {}
         self._requests: dict[asyncio.Task[None] | None, Request] = {}       # in flight
+        self._aborted: list[channel.Aborted] = []
         self._timer: asyncio.TimerHandle | None = None
         self._is_turn_due = self._is_closed = False
 
     async def serve(self, process: WorkerProcess) -> WorkerDiedError:
         """Give jobs to a process until it ends, and return how it has ended."""
         self._processes[process.worker] = process
+        while self._aborted:
+            process.send(self._aborted.pop())
         self.core.add_worker(process.worker)
         self.turn()
         died = await process.wait()
+        jobs = list(process.worker.jobs.values())
         self.core.exited(process.worker, died, self._loop.time())
+        self._aborted += [
+            channel.Aborted(job.task, job.message.id, job.message.queue, job.message.deliveries,
+                            job.ending.reason) for job in jobs
+            if job.task and job.outcome is None and job.ending and job.ending.verb != "release"]
         self.turn()
         del self._processes[process.worker]
         return died

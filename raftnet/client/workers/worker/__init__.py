@@ -53,6 +53,8 @@ def _serve(channel: Channel, startup: Startup) -> None:
         function = _load(startup)
         functions.check_signature(function)
         app = function if isinstance(function, Application) else None
+        if app is not None:
+            functions.prepare(app)
         endpoint = startup.endpoint
         if startup.is_first:
             channel.send(Described([], None) if app is None else Described(

@@ -24,6 +24,7 @@ from raftnet.client.workers.channel import (
     EXITED,
     STARTED,
     SUCCEEDED,
+    Aborted,
     Channel,
     Finished,
     Loaded,
@@ -108,7 +109,10 @@ class Runner:
     def _receive(self) -> Iterator[Any]:
         for value in self._channel:
             if type(value) is not tuple:
-                yield value
+                if type(value) is Aborted and self._app is not None:
+                    self._app.note_aborted(*value)
+                else:
+                    yield value
                 continue
             message = message_of(value)
             self._client._client_state.handed_over[message.id, message.delivery] = message
@@ -183,7 +187,11 @@ class Runner:
         elif not is_late and is_clean_exit(error) and self._signals and control.has_no_signal():
             self._channel.send((EXITED, message.delivery))
         else:
-            self._channel.send(self._failure(message, error))
+            report = self._failure(message, error)
+            if self._app is not None and control.forced is Cause.TIME_LIMIT:
+                self._app.note_aborted(self._app.describe(message)[0], message.id, message.queue,
+                                       message.deliveries, report.ending.reason)
+            self._channel.send(report)
 
     def _failure(self, message: LeasedMessage, error: BaseException | None) -> Finished:
         if error is None:
