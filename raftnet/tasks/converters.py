@@ -71,7 +71,7 @@ class Unsupported:
 
     def __call__(self, value: Any, place: Place) -> Any:
         raise Misfit(value, place, f"has the annotation {self.name}, which has no JSON form; use a "
-                                   "dataclass or an id instead")
+                                   "dataclass or an id instead, or correct the annotation")
 
 
 def of(annotation: Any, mode: Mode) -> Convert:

@@ -2,7 +2,6 @@
 
 import contextlib
 import sys
-from collections.abc import Iterator
 from typing import Any
 
 from raftnet.client import LeasedMessage
@@ -20,10 +19,9 @@ def are_needed(body: dict[str, Any]) -> bool:
             or "django.db" in modules)
 
 
-@contextlib.contextmanager
 def integrated(job: RunningJob, message: LeasedMessage, body: dict[str, Any],
-               is_testing: bool) -> Iterator[None]:
-    """Surround a whole run, including its hooks and its last transaction."""
+               is_testing: bool) -> contextlib.ExitStack:
+    """Enter the contexts around a whole run, including its hooks and its last transaction."""
     control = control_of(message)
 
     def is_error(error: BaseException) -> bool:
@@ -32,18 +30,30 @@ def integrated(job: RunningJob, message: LeasedMessage, body: dict[str, Any],
                     or verb == "nack" and is_request(error))
 
     with contextlib.ExitStack() as stack:
-        fields = stack.enter_context(tracing.incoming(body))
+        fields = _enter(stack, tracing.incoming(body))
         if sys.modules.get(tracing.PACKAGE):
             from raftnet.tasks.integrations import spans
-            stack.enter_context(spans.span(job, fields, is_error))
+            _enter(stack, spans.span(job, fields, is_error))
         if sys.modules.get("sentry_sdk"):
             from raftnet.tasks.integrations import sentry
-            stack.enter_context(sentry.capturing(       # a time limit goes to `note_aborted`
+            _enter(stack, sentry.capturing(       # a time limit goes to `note_aborted`
                 job, lambda error: not control.forced and is_error(error)))
         if sys.modules.get("django.db") and not is_testing:
             from raftnet.tasks.integrations import databases
-            stack.enter_context(databases.renewing())
-        yield
+            _enter(stack, databases.renewing())
+        return stack.pop_all()
+
+
+def _enter(stack: contextlib.ExitStack, manager: contextlib.AbstractContextManager[Any]) -> Any:
+    """Enter a context that cannot change how the job ends. contextlib itself would replace an
+    immutable exception."""
+    def leave(kind: Any, error: Any, trace: Any) -> None:
+        with contextlib.suppress(Exception):
+            manager.__exit__(kind, error, trace)
+
+    found = manager.__enter__()
+    stack.push(leave)
+    return found
 
 
 async def before_async_job(is_testing: bool) -> None:

@@ -38,7 +38,9 @@ class WagtailTest(ProjectCase):
                      if block.text.startswith("# project/settings.py"))
         database = {"ENGINE": "django.db.backends.postgresql", "NAME": "postgres", "USER": "site",
                     "HOST": host, **dict(self.DATABASE)}
-        self.write("project/settings/local.py", f"DATABASES = { {'default': database} }\n{manual}")
+        with open(self.folder / "project/settings/base.py", "a", encoding="utf-8") as settings:
+            print(f"DATABASES['default'] = {database}", manual,
+                  "INSTALLED_APPS += ['django.contrib.postgres']", sep="\n", file=settings)
         self.python("manage.py", "migrate")
         with open(self.folder / "pool.log", "w", encoding="utf-8") as log:
             pool = self.enterContext(subprocess.Popen(

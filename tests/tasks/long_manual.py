@@ -50,15 +50,24 @@ from opentelemetry import trace
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
+import asyncio
+from raftnet.tasks import Retry, current
 from albums import app, publish, resize
 trace.set_tracer_provider(provider := TracerProvider())
 provider.add_span_processor(SimpleSpanProcessor(exporter := InMemorySpanExporter()))
 @app.task(retries=0)
 async def failing():
     raise KeyError
+@app.task
+def again():
+    raise Retry("9d")
+@app.task
+async def stopped():
+    stopped.job(current().id).cancel(running=True)
+    await asyncio.sleep(60)
 with app.testing() as cluster:
     with trace.get_tracer("web").start_as_current_span("request"):
-        publish.enqueue(7), failing.enqueue()
+        publish.enqueue(7), failing.enqueue(), again.enqueue(), stopped.enqueue()
     cluster.run("2d", raises=False)
 spans = {span.context.span_id: span for span in exporter.get_finished_spans()}
 assert len({span.context.trace_id for span in spans.values()}) == 1
@@ -158,8 +167,8 @@ class ManualTest(ProjectCase):
 
     def test_each_run_is_a_span_of_opentelemetry(self):
         self.assertEqual(self.python("-c", TRACED).stdout.split()[3:], [
-            "publish>mail:UNSET", "publish>resize:UNSET", "request>failing:ERROR",
-            "request>publish:UNSET"])
+            "publish>mail:UNSET", "publish>resize:UNSET", "request>again:UNSET",
+            "request>failing:ERROR", "request>publish:UNSET", "request>stopped:UNSET"])
 
 
 if __name__ == "__main__":

@@ -4,11 +4,11 @@ import asyncio
 import contextlib
 import functools
 import pickle
-from dataclasses import asdict
+from dataclasses import asdict, dataclass
 from uuid import UUID
 
 from raftnet.tasks import App, Reject, Retry, asleep, current, gather, sleep, then
-from tests.tasks.test_app import AppCase
+from tests.tasks.test_app import TRACE, AppCase
 
 
 class HookTest(AppCase):
@@ -51,6 +51,18 @@ class HookTest(AppCase):
                 self.assertEqual(self.seen, [((1,), "TaskError"), (("x",), "TypeError"),
                                              ((2,), "LookupError")])
                 self.assertEqual([job.state() for job in jobs], ["failed", "pending", "pending"])
+
+    def test_an_integration_does_not_replace_an_immutable_exception(self):
+        @dataclass(frozen=True)
+        class FrozenError(Exception):
+            pass
+
+        @self.app.task
+        def fail():
+            raise FrozenError
+
+        (queue := self.client.queue("shop")).enqueue(json={"task": "fail", "traceparent": TRACE})
+        self.assertRaises(FrozenError, self.app, *queue.lease(60))
 
     def test_async_hooks(self):
         @contextlib.asynccontextmanager
