@@ -64,6 +64,8 @@ class Backend(BaseTaskBackend):
         if len(options) > len(_DEFAULTS) or not isinstance(self.modules, list | tuple):
             raise ImproperlyConfigured(f"{invalid}: use only {', '.join(_DEFAULTS)}, with a list "
                                        "of module names for MODULES")
+        listed = params.get("QUEUES") or ["default"]
+        self.first_queue = listed[0] if isinstance(listed, list | tuple) else min(listed)
         self.on_commit = options["ON_COMMIT"]
         if not isinstance(self.on_commit, bool):
             raise ImproperlyConfigured(f"{invalid}: ON_COMMIT must be True or False")
@@ -122,7 +124,7 @@ class Backend(BaseTaskBackend):
             note_error(record, JobError(data.decode(errors="replace"), state))
         is_running = item and listed and listed[0].state == "leased"
         return result_of(task, int(id), record, Status.FAILED if state == "failed" else
-                       Status.RUNNING if is_running else Status.READY)
+                         Status.RUNNING if is_running else Status.READY)
 
     def check_module(self, path: str) -> None:
         """Raise ImproperlyConfigured unless a message may make us import this task's module."""
@@ -189,8 +191,7 @@ class _DjangoApp(App):
 
     def _owner(self) -> str:
         """Return a name that a token for the queues may use, and that no other App has."""
-        queues = next((each.queues for each in _backends()), None) or [self.name]
-        return f"{self.name if self.name in queues else min(queues)}/django"
+        return next((each.first_queue for each in _backends()), self.name) + "/django"
 
     @property
     def on_commit(self) -> bool:

@@ -171,6 +171,9 @@ class OptionsTest(unittest.TestCase):
             cluster.run()
             self.assertEqual(cluster.done(), [*calls, app.bind(long_django.tasks.echo)])
             self.assertRegex(*cluster.client.kv, "^shop/django/set/")
+            more = conf.settings.TASKS["default"] | {"QUEUES": ["shop", "alerts", "default"]}
+            with test.override_settings(TASKS={"default": more}):
+                self.assertTrue(app.remove_schedule("a"))
 
 
 class ProjectTest(ProjectCase):
