@@ -162,7 +162,7 @@ def _key_lines(kv: KeyValue, shown: int | None) -> Iterator[str]:
     yield from _some((
         f"{describe_name(name)} version {item.version} {describe_bytes(item.value)}"
         + (f" expires {item.expires_ms} ms" if item.expires_ms else "")
-        for name, item in ((name, kv.by_key[name]) for name in kv.names.after(b""))),
+        for name, item in kv.ordered()),
         count, shown)
 
 

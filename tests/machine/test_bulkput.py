@@ -70,7 +70,7 @@ def twins(state_version=STATE_VERSION):
 def keys_of(machine):
     """Return what `state_of` leaves out: the structures that follow from the keys."""
     kv = machine.executor.kv
-    return list(kv.names), len(kv.names), len(kv.by_key), list(kv._deadlines)
+    return list(kv.plain_names), len(kv.plain_names), len(kv.by_key), list(kv._deadlines)
 
 
 def reloaded(machine, config=CONFIG):

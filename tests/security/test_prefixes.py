@@ -262,8 +262,7 @@ class RandomTest(PrefixCase):
                           for lease in queue.leases(executor.leases)], len(queue.delayed or ()))
                   for name, queue in executor.queues.by_name.items() if name[:5] != b"shop."}
         keys = {key: (item.version, item.value, item.expires_ms)
-                for key in executor.kv.names.after(b"") if key[:5] != b"shop."
-                for item in [executor.kv.by_key[key]]}
+                for key, item in executor.kv.ordered() if key[:5] != b"shop."}
         return queues, keys, dict(executor.tokens.by_name), self.machine.last_sequence(SESSION)
 
     def command(self, chance, depth=0):

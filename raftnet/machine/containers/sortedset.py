@@ -197,6 +197,14 @@ class SortedSet:
             self.size -= some
             count -= some
 
+    def every(self, step: int) -> list:
+        """Return every `step`-th item, without visiting the others."""
+        found, start = [], 0
+        for chunk in self._chunks:
+            found += chunk[start::step]
+            start = (start - len(chunk)) % step
+        return found
+
     def after(self, item: Any) -> Iterator[Any]:
         """The items strictly behind `item` (b"": all), in order, as they are asked for."""
         which = max(bisect_right(self._firsts, item) - 1, 0)

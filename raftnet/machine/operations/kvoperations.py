@@ -40,7 +40,7 @@ def put_all(executor, body: bytes, offset: int, count: int) -> range | None:
     are certain to succeed. Returns their versions, or None if nothing was done."""
     kv, config, now_ms = executor.kv, executor.config, executor.now_ms
     # A put over an expired key removes it first, which takes a version.
-    if min(kv.due_ms(), U64_MAX) <= now_ms or kv.by_key.size + count > config.keys_max:
+    if min(kv.due_ms(), U64_MAX) <= now_ms or len(kv.by_key) + count > config.keys_max:
         return None
     puts = kvcommands.decode_plain_puts(body, offset, executor.message_bytes_max, config.ttl_ms_max)
     if puts is None or len(puts) != count:
@@ -129,11 +129,9 @@ class KvOperations:
         if room < 0:
             return REPLY_FULL, b""
         now_ms = executor.now_ms
-        by_key = kv.by_key
         found = []
         more = False
-        for key in kv.names.from_prefix(prefix, after):
-            item = by_key[key]
+        for key, item in kv.ordered(prefix, after):
             if item.expires_ms and item.expires_ms <= now_ms:
                 if not executor.moves:
                     more = True

@@ -10,6 +10,7 @@ from typing import NamedTuple
 from zlib import crc32
 
 from raftnet.machine.contents.kv import Item
+from raftnet.machine.contents.packedresults import Block
 from raftnet.machine.contents.queue import Queue
 from raftnet.machine.machinestate import MachineState
 from raftnet.machine.sharding import loads
@@ -52,6 +53,7 @@ class Survey:
         self._links: defaultdict[int, list[tuple[bytes, bytes]]] = defaultdict(list)
         self._queues: list[tuple[bytes, int]] = []
         self._keys: list[list[bytes]] = [[] for _ in range(SLOTS)]
+        self._blocks: defaultdict[int, list[Block]] = defaultdict(list)
         executor = machine.executor
         for name in executor.queues.names():
             self._add_queue(name, executor.queues.by_name[name])
@@ -91,7 +93,7 @@ class Survey:
         """There may be millions, so `slot_of` and `_count` are written out."""
         is_wanted, keys, sizes, largest = self._is_wanted, self._keys, [0] * SLOTS, self._largest
         key_bytes = loads.KEY_BYTES if self._is_exact else _KEY_BYTES
-        for key, item in self._machine.executor.kv.by_key.pairs():
+        for key, item in self._machine.executor.kv.plain.pairs():
             end = key.find(b"/", 1)
             slot = crc32((key if end < 0 else key[:end]).removesuffix(b".dead")) % SLOTS
             if is_wanted[slot]:
@@ -100,9 +102,17 @@ class Survey:
                 sizes[slot] += size
                 if size >= largest[slot][0] and (size, key) > largest[slot]:
                     largest[slot] = size, key
+        counts = list(map(len, keys))
+        for _, block in self._machine.executor.kv.packed.blocks:
+            if is_wanted[slot := slot_of(block.stem)]:
+                self._blocks[slot].append(block)
+                counts[slot] += len(block.sizes)
+                sizes[slot] += block.data_bytes + key_bytes * len(block.sizes)
+                size, key = block.largest()
+                largest[slot] = max(largest[slot], (size + key_bytes, key))
         for slot, size in enumerate(sizes):
             if size:
-                self._add(slot, loads.of_keys(len(keys[slot]), size))
+                self._add(slot, loads.of_keys(counts[slot], size))
 
     def _add(self, slot: int, load: Load) -> None:
         self._sizes[slot] += load.size
@@ -164,7 +174,10 @@ class Survey:
     def contents(self, slots: int) -> Contents:
         """Return everything in these slots, which must be among those that were surveyed."""
         is_chosen, machine = _flags(slots), self._machine
-        keys = sorted(key for slot in slots_in(slots) for key in self._keys[slot])
+        keys = [key for slot in slots_in(slots) for key in self._keys[slot]]
+        keys += [block.stem + id for slot in slots_in(slots) for block in self._blocks[slot]
+                 for id in block.ids()]
+        keys.sort()
         return Contents(
             slots, [name for name, slot in self._queues if is_chosen[slot]], keys,
             list(map(machine.executor.kv.by_key.get, keys)),

@@ -53,10 +53,8 @@ class CounterLoader:
 
 def key_items(machine: MachineState) -> Iterator[bytes]:
     """All keys, those included that are past their expiry and still there."""
-    kv = machine.executor.kv
-    find, pack, join = kv.by_key.get, _KEY.pack, b"".join
-    for name in kv.names:
-        item = find(name)
+    pack, join = _KEY.pack, b"".join
+    for name, item in machine.executor.kv.ordered():
         yield join((_LENGTHS[len(name)], name,
                     pack(item.version, item.expires_ms, len(item.value)), item.value))
 

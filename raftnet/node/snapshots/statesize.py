@@ -66,6 +66,7 @@ class StateSize:
             self.messages = self._messages.update(machine, machine.applied_index)
         self.bytes = (self._queues.update(machine, machine.applied_index)
                       + self._keys.update(machine, (executor.kv.version, len(executor.kv.by_key)))
+                      + executor.kv.packed.data_bytes
                       + sum(len(chunk) for parcel in parcels if parcel for chunk in parcel.chunks)
                       + sessions.kept_bytes + _SMALL_BYTES * small + _SPECIAL_BYTES * special)
 
@@ -95,6 +96,6 @@ def _sum_over_queues(machine: Machine, after: bytes,
 
 def _sum_keys(machine: Machine, after: bytes) -> tuple[int, bytes]:
     kv = machine.executor.kv
-    keys = list(islice(kv.names.after(after), SLICE_ITEMS))
-    size = sum([len(key) + len(kv.by_key[key].value) for key in keys])
+    keys = list(islice(kv.plain_names.after(after), SLICE_ITEMS))
+    size = sum([len(key) + len(kv.plain[key].value) for key in keys])
     return size, keys[-1] if len(keys) == SLICE_ITEMS else b""

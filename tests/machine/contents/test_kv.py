@@ -14,7 +14,7 @@ def state_of(kv: KeyValue) -> tuple:
     """Everything that is replicated, and what those who watch would be told."""
     return ({key: (item.value, item.version, item.expires_ms)
              for key, item in kv.by_key.items()}, kv.version, list(kv.changes),
-            list(kv.names.after(b"")), len(kv._deadlines))
+            list(kv.plain_names.after(b"")), len(kv._deadlines))
 
 
 def undo(journal: list):
@@ -164,7 +164,7 @@ class KeyValueTest(unittest.TestCase):
             calls += 1
             self.assertGreaterEqual(len(self.kv.by_key), 2000 - 100 * calls)
         self.assertEqual(calls, 20)
-        self.assertEqual((self.kv.by_key, list(self.kv.names.after(b""))), ({}, []))
+        self.assertEqual((self.kv.by_key, list(self.kv.plain_names.after(b""))), ({}, []))
         self.assertIsNone(self.kv.earliest_ms())
 
     def test_nothing_here_is_a_cycle(self):
