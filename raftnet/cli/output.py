@@ -37,7 +37,7 @@ class Output:
         # Of the line that says how far a command is (terminal/progress.py):
         self.hide: Callable[[], None] = lambda: None    # called before anything is written
         self.show: Callable[[], None] = lambda: None    # and after it
-        self.count: Callable[[str, Callable[[], int]], None] = lambda what, number: None
+        self.count: Callable[[str, Callable[[], int] | None], None] = lambda what, number: None
         self._said_once: set[str] = set()
         self._unbuffered = getattr(stdout, "raw", stdout)
 

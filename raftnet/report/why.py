@@ -22,7 +22,7 @@ from raftnet.raft.membership import QUORUM_RULE_NAMES, QuorumRule, quorum
 from raftnet.report import clockfindings, findings, securing, shardfindings, storeview
 from raftnet.report.clusterview import Finding, Look, ClusterView
 from raftnet.report.damagefindings import damaged_pages
-from raftnet.report.largestfindings import largest_queues
+from raftnet.report.largestfindings import key_count, largest_queues
 from raftnet.report.queuefindings import queue_notes
 from raftnet.report.schedulefindings import skipped_ticks, stuck_schedules
 from raftnet.report.statusview import ask_all, ask_each
@@ -69,7 +69,7 @@ def with_queue_notes(look: Look, endpoint: Endpoint, timeout_s: float,
     The leader scans all queues for this. Raises RaftnetError if it does not answer in time."""
     view = ClusterView(look)
     told = look.statistics.get(view.server) if view.leader is not None else None
-    if told is None or not told.numbers.get("queues"):
+    if told is None or not (told.numbers.get("queues") or key_count(told)):
         return look
     page = Page(LARGEST_NAMED, order="held_bytes")      # an older leader ranks only these rows
     told = decode_statistics_reply(ask_node(

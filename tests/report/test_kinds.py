@@ -6,6 +6,7 @@ from pathlib import Path
 
 from raftnet.report import securing
 from raftnet.report.kinds import KINDS
+from raftnet.report.largestfindings import KEY_ADVICE
 from raftnet.report.queuefindings import NOTE_KINDS
 from raftnet.wire.stuckschedules import DELAYS, Problem
 from tools.processes import ROOT
@@ -13,6 +14,7 @@ from tools.processes import ROOT
 # The expressions that compute a kind, with all of their values.
 COMPUTED = {
     "NoteKind(note.kind).name.lower()": set(NOTE_KINDS),
+    "key_kind": set(KEY_ADVICE),
     "change.kind": {each.kind for each in vars(securing).values()
                     if isinstance(each, securing._Change)},
     "f'schedule_{kind}'": {"schedule_late", *(f"schedule_{each.name.lower()}"

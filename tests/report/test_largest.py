@@ -7,7 +7,7 @@ from unittest import mock
 
 from raftnet.client.core.endpoint import endpoint_of
 from raftnet.config import Config, MachineConfig
-from raftnet.node.serving import figures, queuepages
+from raftnet.node.serving import figures, largestkeys, queuepages
 from raftnet.report import why
 from raftnet.report.clusterview import Finding, Look
 from raftnet.web.metrics.scraper import _pieces
@@ -193,6 +193,53 @@ class LargestTest(WhyCase):
         self.assertEqual(self.found("largest_queues", memory=FULL), [])
         self.send(b"other", 1)
         self.assertEqual(self.names(memory=FULL), ["other"])
+
+
+class KeysTest(WhyCase):
+    def put(self, prefix: bytes, count: int, value: bytes) -> None:
+        self.execute(*(kvcommands.encode_kv_put(b"%b%d" % (prefix, n), value, 600_000)
+                       for n in range(count)))
+
+    def largest(self, **changes: object) -> dict[str, Finding]:
+        return {each.kind.removeprefix("largest_"): each
+                for each in why.explain(self.look(**{"memory": FULL} | changes))
+                if each.kind.startswith("largest_")}
+
+    def test_results_are_named_and_a_small_queue_is_not(self) -> None:
+        self.send(b"shop", 1, keep_ms=1)
+        self.put(b"shop/mail/jobs/", 900, b"done")
+        self.assertEqual(self.largest(memory={}), {})
+        for changes in {}, *({"memory": {}, "limits": {"h:2": [Limit(name, 95, 100)]}}
+                             for name in ("disk", "keys_max")):
+            found, = self.largest(**changes).values()
+            self.assertRegex(found.line, r"results .* shop/mail/jobs/ \(\S+K, 900 keys\).*`keep`"
+                                         ".*`kv delete --prefix shop/mail/jobs/`")
+        self.assertRegex(str(finding_object(found)["steps"]), "shop/mail/jobs/.* keep.*kv delete")
+        self.hidden = "result_keys"
+        self.assertEqual(self.largest(memory={"h:1": MemoryUse(10**8, 10**8, True)}), {})
+
+    def test_each_kind_is_reported_in_order_of_size_even_without_a_queue(self) -> None:
+        self.put(b"q/django/", 10, bytes(3_000))
+        self.put(b"q/steps/1/p", 10, bytes(4_000))
+        self.put(b"-\x1b `x`:", 10, bytes(5_000))
+        found = self.largest()
+        self.assertEqual(list(found), ["keys", "steps", "results"])
+        self.assertIn(r"`kv delete --prefix -- $'-\033 \140x\140:'`", found["keys"].advice)
+        self.assertTrue(found["keys"].line.isprintable())
+        self.assertNotIn("kv delete", found["steps"].advice)
+        self.send(b"q", 900, keep_ms=1)
+        self.assertEqual(list(self.largest()), ["queues"])
+
+    def test_ids_are_not_blamed_on_messages(self) -> None:
+        self.send(b"q", 15, dedup_ids=[b"%d" % n for n in range(15)])
+        self.execute(commands.encode_dequeue(b"q", 14))
+        self.assertEqual((self.largest(), len(self.found("most_dedup_ids", memory=FULL))), ({}, 1))
+
+    def test_a_sample_represents_all_keys(self) -> None:
+        self.put(b"a/", 900, b"")
+        self.put(b"user", 300, b"")
+        with mock.patch.object(largestkeys, "SAMPLE_MAX", 121):
+            self.assertRegex(self.largest()["keys"].text, r"a/ .*, 900 keys\), user .*, 300 keys")
 
 
 if __name__ == "__main__":

@@ -107,16 +107,34 @@ def put(client: Client, arguments: argparse.Namespace, output: Output) -> int:
 @COMMANDS.add(
     "kv delete", None, "Delete a key and print the version of the deletion. Exits with status 3 if "
     "the key does not exist. If the condition of --if-value or --if-version does not hold, the "
-    "command prints the current value and exits with status 1.",
-    resume_option(), _KEY,
+    "command prints the current value and exits with status 1.\n\nWith --prefix, it asks for a "
+    "confirmation, deletes all keys with that prefix in slices, and prints their number. It keeps "
+    "the keys that pending jobs and unfinished workflows need.",
+    resume_option(),
+    argument("key", metavar="KEY", type=kinds.key, help="the key, or with --prefix the start of "
+             "the keys; 1 to 255 bytes long"),
+    argument("--prefix", action="store_true", help="delete all keys that start with KEY"),
+    argument("--yes", action="store_true", help="with --prefix, do not ask for a confirmation"),
+    argument("--force", action="store_true", help="with --prefix, also delete the keys of "
+             "unfinished jobs, which then lose their results and repeat their steps"),
     one_of(argument("--if-value", metavar="V", action=_Where, const=ConditionKind.EQUALS,
                     help=f"delete the key only if it has this value; {_STDIN}"),
            argument("--if-version", metavar="N", action=_Where, const=ConditionKind.VERSION,
                     type=kinds.positive, help="delete the key only if it has this version; cannot "
                     "be combined with --if-value")),
-    examples=("kv delete colour", "kv delete colour --if-value blue"))
+    examples=("kv delete colour", "kv delete colour --if-value blue",
+              "kv delete --prefix shop/jobs/ --yes"))
 def delete(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Remove a key; prints the version of the deletion."""
+    if arguments.prefix:
+        if hasattr(arguments, "condition") or arguments.resume:
+            raise MalformedError("--prefix cannot be combined with --if-value, --if-version or "
+                                 "--resume: remove that option")
+        from raftnet.cli.commands.keyprefix import delete_prefix    # slow to load
+        return delete_prefix(client, to_bytes(arguments.key), arguments.yes, arguments.force,
+                             output)
+    if arguments.yes or arguments.force:
+        raise MalformedError("--yes and --force apply only to --prefix: add it, or remove them")
     condition = condition_given(arguments)
     return _attempt(arguments, output, lambda key: client.kv_delete(key, condition))
 

@@ -48,10 +48,14 @@ class WaitingLine:
         self.hide()
         self._text = ""
 
-    def count(self, what: str, number: Callable[[], int]) -> None:
-        """Show a count and its rate from now on. `what` is a label such as "lines enqueued"."""
+    def count(self, what: str, number: Callable[[], int] | None) -> None:
+        """Show a count and its rate from now on, or with None no count. `what` is a label such as
+        "lines enqueued"."""
         with self._lock:
-            self._of, self._number = what, number
+            if self._text:
+                self._write("")
+            self._of, self._number, self._text = what, number, ""
+            self._numbers.clear()
 
     def hide(self) -> None:
         """Erase the line before other output."""

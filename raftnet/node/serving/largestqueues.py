@@ -10,11 +10,17 @@ from operator import itemgetter
 
 from raftnet.config import PagingConfig
 from raftnet.machine.contents.queue import Queue
-from raftnet.wire.largest import LARGEST, LARGEST_COLUMNS, LARGEST_NAMED
+from raftnet.wire.largest import (
+    DEDUP_ID_BYTES,
+    LARGEST,
+    LARGEST_COLUMNS,
+    LARGEST_NAMED,
+    MESSAGE_BYTES,
+)
 from raftnet.wire.statistics import Table
 
 # Bytes for any message, more for one that is not plain, and for a deduplication id.
-_MEMORY_PLAIN, _MEMORY_SPECIAL, _MEMORY_ID = 110, 350, 250
+_MEMORY_PLAIN, _MEMORY_SPECIAL, _MEMORY_ID = MESSAGE_BYTES, 350, DEDUP_ID_BYTES
 _DISK_PLAIN, _DISK_SPECIAL, _DISK_ID = 12, 90, 40
 _PAGED_FROM = PagingConfig().body_bytes_min
 _RANKED = 3                 # the first of LARGEST_COLUMNS

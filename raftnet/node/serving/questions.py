@@ -6,11 +6,12 @@ machine. More questions than a few are refused: whoever shows numbers asks again
 """
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 from raftnet.errors import ErrorCode, MalformedError
 from raftnet.node.serving.figures import Figures
 from raftnet.node.serving.gateway import Gateway
+from raftnet.node.serving.largestkeys import LargestKeys
 from raftnet.node.serving.queuepages import QueuePage
 from raftnet.node.state import NodeState
 from raftnet.wire.frames import Kind
@@ -34,6 +35,8 @@ class Questions:
         self._slice_s = state.config.gateway.reads_slice_ms / 1000
         self._short: deque[tuple[object, int]] = deque()        # client, request id
         self._pages: deque[tuple[object, int, QueuePage]] = deque()
+        self._keys = LargestKeys()
+        self._scan: tuple[object, Iterator[bool]] | None = None     # a page and machine; its steps
 
     @property
     def can_go_on(self) -> bool:
@@ -81,8 +84,15 @@ class Questions:
         while page.go_on(machine):
             if clock() > until:
                 return
+        if page.is_whole:
+            if self._scan is None or self._scan[0] != (page, machine):
+                self._scan = (page, machine), self._keys.refresh(machine.executor.kv,
+                                                                 self._state.now_ms)
+            if any(clock() > until for _ in self._scan[1]):
+                return
         self._pages.popleft()
-        self._answer(client, request_id, page.tables(machine))
+        self._scan = None
+        self._answer(client, request_id, page.tables(machine) + self._keys.tables * page.is_whole)
 
     def _answer(self, client: object, request_id: int, queues: list[Table]) -> None:
         statistics = self._figures.statistics([*queues, *self._state.schedule_tables])

@@ -123,8 +123,9 @@ class QueuePage:
         self._events: Sequence[int] = NO_EVENTS     # sums as well
         self._dead_ready = self._paused = 0
         self._seen: set[bytes] = set()              # names so far, with `fold_dead`
-        is_whole = not (page.prefix or page.part or page.has_ready or page.after or page.fold_dead)
-        self._finder = NoteFinder(now_ms) if is_whole else None
+        self.is_whole = not (page.prefix or page.part or page.has_ready or page.after
+                             or page.fold_dead)
+        self._finder = NoteFinder(now_ms) if self.is_whole else None
         self._largest = LargestQueues()
 
     def go_on(self, machine: Machine) -> bool:

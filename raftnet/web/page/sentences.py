@@ -4,14 +4,16 @@ what to do, with the commands by themselves, to be copied."""
 from raftnet.client.values.advice import COMMAND
 from raftnet.report.clusterview import Finding
 from raftnet.report.kinds import KINDS, SOON, Kind
+from raftnet.report.largestfindings import KEY_ADVICE
 
 # Where the advice of `why` speaks of asking again, and the page does that by itself.
 _ADVICE = {
     "all_well": "",
     "no_leader": "The nodes are electing a new leader, which takes a second or two. If it takes "
     "longer, check their logs and the network between them.",
-    # The advice of these two has a queue's name, of which no part may be shown as a command.
-    "largest_queues": "Consume or purge their messages.",
+    # The advice of these names a queue or key, of which no part may be shown as a command.
+    "largest_queues": "Consume or purge the messages of the first queue.",
+    **{kind: advice.replace("`", "") for kind, advice in KEY_ADVICE.items()},
     "most_dedup_ids": "Shorten their deduplication window to free ids.",
 }
 
