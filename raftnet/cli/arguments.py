@@ -245,6 +245,13 @@ def message_count(text: str) -> int:
     return _whole(text, 1, count_max, f"from 1 to {count_max}")
 
 
+def prefetch(text: str) -> int | str:
+    """Parse a number of messages, which may be "auto"."""
+    count_max = MachineConfig().dequeue_count_max
+    return text if text == "auto" else _whole(text, 1, count_max,
+                                              f"from 1 to {count_max}, or 'auto'")
+
+
 def taken_count(text: str) -> int | None:
     """So many messages, in as many requests as that needs; None: all."""
     return None if text == "all" else _whole(text, 1, COUNT_MAX, "of at least 1, or 'all'")

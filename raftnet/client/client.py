@@ -8,6 +8,7 @@ import math
 import os
 import time
 from collections.abc import Callable, Iterable, Iterator
+from typing import Literal
 
 from raftnet.client import watching
 from raftnet.client.admin.backup import Backups, HeldSnapshot
@@ -119,8 +120,8 @@ class Client(Runner):
 
     def work(self, function: Callable[[LeasedMessage], object] | str,
              queues: Iterable[str] | str | None = None, processes: int = 4, lease_s: Time = 30.0,
-             prefetch: int = 1, grace_s: Time = 8.0, *, time_limit_s: Time | None = None,
-             concurrency: int = 1, max_jobs: int | None = None,
+             prefetch: int | Literal["auto"] = 1, grace_s: Time = 8.0, *,
+             time_limit_s: Time | None = None, concurrency: int = 1, max_jobs: int | None = None,
              setup: Callable[[], object] | str | None = None, burst: bool = False,
              start_limit_s: Time | None = None, tracebacks: bool = True) -> None:
         """Run one worker pool for several queues, which take turns. `message.queue` is the name of

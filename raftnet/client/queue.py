@@ -4,7 +4,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import tzinfo
 from types import EllipsisType
-from typing import Unpack, overload
+from typing import Literal, Unpack, overload
 
 from raftnet.client.blocking.job import Job
 from raftnet.client.blocking.stream import Stream
@@ -212,7 +212,7 @@ class Queue:
                         auto_ack=auto_ack)
 
     def work(self, function: Callable[[LeasedMessage], object] | str, processes: int = 4,
-             lease_s: Time = 30.0, prefetch: int = 1, grace_s: Time = 8.0, *,
+             lease_s: Time = 30.0, prefetch: int | Literal["auto"] = 1, grace_s: Time = 8.0, *,
              time_limit_s: Time | None = None, concurrency: int = 1, max_jobs: int | None = None,
              setup: Callable[[], object] | str | None = None, burst: bool = False,
              start_limit_s: Time | None = None, tracebacks: bool = True) -> None:
@@ -233,7 +233,8 @@ class Queue:
         process imports that module and the main program, which therefore needs the __main__ check.
         `message.client` is a client of that process.
 
-        `lease_s`, `prefetch`: as for `consume`, for each process.
+        `lease_s`, `prefetch`: as for `consume`, for each process. With prefetch="auto", the pool
+        leases extra messages only while jobs are very short.
         `grace_s`: the time that running jobs get at shutdown. A second Ctrl-C does not wait.
         `time_limit_s`: a job that runs longer is stopped, with all that it started, and retried.
         `concurrency`: how many jobs of an async function each process runs at once.

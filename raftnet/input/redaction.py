@@ -12,4 +12,6 @@ _SECRET_KEY = re.compile(r"""((?:secret_access_key|\.00[0-9a-f]{14})["' =,:]{1,8
 
 def hide_tokens(text: str) -> str:
     """Return the text with *** in place of each token and AWS secret access key."""
+    if "@" not in text and max(map(len, text.split()), default=0) < 20:
+        return text     # no pattern can match, and a pool logs a line for each job
     return _SECRET_KEY.sub(r"\1***", _TOKEN.sub("***", text))

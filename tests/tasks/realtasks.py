@@ -1,4 +1,4 @@
-"""The app of long_unique.py and long_failures.py, and their pools."""
+"""The app of long_unique.py, long_failures.py and long_prefetching.py, and their pools."""
 
 import asyncio
 import os
@@ -9,7 +9,7 @@ import time
 import unittest
 
 from raftnet.client import Client
-from raftnet.tasks import App, Reject, current
+from raftnet.tasks import App, Reject, current, gather
 from tools.processes import ROOT, wait_until
 
 LIMIT_S = 120
@@ -48,6 +48,17 @@ async def awaiting(_: str) -> None:
 @app.task
 def start_time() -> int:
     return time.monotonic_ns()
+
+
+@app.task
+def pool_id(seconds: float) -> int:
+    time.sleep(seconds)
+    return os.getppid()
+
+
+@app.task
+def fan_out(count: int) -> int:
+    return len(gather("all", [start_time.bind()] * count))
 
 
 @app.task

@@ -54,9 +54,9 @@ COMMANDS = Commands()
     argument("--lease", metavar="TIME", type=kinds.lease, default=30.0, help="if this machine "
              "dies, its messages are redelivered after this time; the pool extends its leases, so "
              "a job can take longer (default: 30s)"),
-    argument("--prefetch", metavar="N", type=kinds.message_count, default=1, help="number of "
-             "messages that each process leases at once; increase it for very short jobs (default: "
-             "1)"),
+    argument("--prefetch", metavar="N", type=kinds.prefetch, default=1, help="number of messages "
+             "that each process leases at once, or auto, which leases more only while jobs are "
+             "very short (default: 1)"),
     argument("--grace", metavar="TIME", type=kinds.wait, default=8.0, help="time that running jobs "
              "get to finish at shutdown; after that, they are stopped and their messages are "
              "returned to the queue; a cancelled job gets the same time to stop (default: 8s)"),

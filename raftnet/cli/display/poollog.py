@@ -56,16 +56,18 @@ class _Lines(logging.Handler):
 
     def format(self, record: logging.LogRecord) -> str:
         job, is_of_worker = getattr(record, "job", {}), hasattr(record, "in_job")
-        when = datetime.fromtimestamp(record.created).astimezone()
+        when = datetime.fromtimestamp(record.created)  # local; a zone is slow
         if self._form == "json":
             trace = getattr(record, "traceback", "")
             return json.dumps({
-                "time": when.isoformat(timespec="milliseconds"), "level": record.levelname.lower(),
+                "time": when.astimezone().isoformat(timespec="milliseconds"),
+                "level": record.levelname.lower(),
                 "text": getattr(record, "plain_text", record.getMessage())}
                 | (vars(record)["in_job"] | {"logger": record.name} if is_of_worker else job)
                 | ({"traceback": trace} if trace else {}))
         if not (job or is_of_worker) and record.levelno < logging.WARNING:
             return f"{CLIENT_NAME}: {one_line(record.getMessage())}"    # it has started or stopped
-        time = f"{when:%Y-%m-%d }" * (self._form == "file") + f"{when:%H:%M:%S.%f}"[:-3]
+        time = (when.isoformat(" ", "milliseconds") if self._form == "file"
+                else when.time().isoformat("milliseconds"))
         mark = "" if record.levelno == logging.INFO else f"{record.levelname}: "
         return "\n".join(map(one_line, f"[{time}] {mark}{record.getMessage()}".split("\n")))

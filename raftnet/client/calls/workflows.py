@@ -13,7 +13,7 @@ from raftnet.client.core.logs import warn
 from raftnet.client.values.checks import check_ids, queue_name, to_bytes
 from raftnet.client.values.storedsteps import KEPT_S, Head, JobKeys, unread_results
 from raftnet.config import MachineConfig
-from raftnet.errors import NoAnswerError, RefusedError
+from raftnet.errors import MalformedError, NoAnswerError, RefusedError
 from raftnet.wire.commands import Status
 from raftnet.wire.jobs import JOB_QUEUE_BYTES_MAX
 from raftnet.wire.listings import Query
@@ -61,12 +61,26 @@ def send_event(caller: CallerState, job: JobKeys, name: str, data: bytes,
                 return False
 
 
+def wake_parents(caller: CallerState, requests: list[bytes]) -> Steps[None]:
+    """Delete the keys `awaited` of children that have ended, and wake their parents."""
+    parents: dict[bytes, list[int]] = {}
+    for at in range(0, len(requests), count := _OPERATIONS_MAX // 2):
+        found = yield from execute(caller, [
+            {verb: key} for key in requests[at:at + count] for verb in ("get", "delete")], None)
+        for item in filter(None, found[::2]):
+            with contextlib.suppress(MalformedError, ValueError, TypeError):    # not our value
+                queue, id = item.json()
+                parents.setdefault(queue_name(queue), []).extend(check_ids([id]))
+    for queue, ids in parents.items():
+        yield from messages.promote(caller, queue, ids)
+
+
 def remove_leftovers(caller: CallerState, queue: str, ids: Sequence[int]) -> Steps[None]:
     """Delete the steps and events of jobs that have been acknowledged."""
     jobs = [JobKeys(queue, id) for id in ids]
     found = yield from existing(caller, [job.steps for job in jobs])
     found |= yield from existing(caller, [job.inbox for job in jobs])
-    for job in jobs:
+    for job in jobs if found else ():
         if job.steps not in found and job.inbox not in found:
             continue
         yield from execute(caller, [{"delete": job.inbox}], None)       # first: it stops senders

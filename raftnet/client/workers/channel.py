@@ -7,6 +7,7 @@ pool sends Described before Loaded, and waits for the pool's Endpoint.
 The values that every job needs are plain tuples, because pickling a class takes many times as long:
 the fields of a message, and the reports (STARTED, delivery) and (SUCCEEDED, delivery). For a
 task, STARTED is followed by its name, its time limit, and its Policy if it has set any of it.
+SUCCEEDED may be followed by whether the job is a child of a gather, and the fields of its result.
 """
 
 import contextlib
@@ -31,12 +32,13 @@ from raftnet.wire.queueresults import Outcome
 # A running pool starts the workers of the installed release, so a worker speaks every version:
 #   1  commit 962a945
 #   2  commit 05513d5: Logged, EXITED, Described, Deployed, Imported, and a task's name in STARTED
-#   3  Stop, Aborted, and a Policy in STARTED; the worker no longer times async jobs itself
+#   3  Stop, Aborted, Usage, a Policy in STARTED, and the longer SUCCEEDED; the pool, not the
+#      worker, times async jobs
 VERSION = 3
 PROBE = "probe"             # asks a process with async jobs for a Blocker
 STARTED = 0                 # the function is being called
 STARTED_ASYNC = 1           # the same, for a job that can be cancelled
-SUCCEEDED = 2               # short for Finished with ACK and without a result
+SUCCEEDED = 2               # short for Finished with ACK
 EXITED = 3                  # the same, but the function called sys.exit(0)
 _LENGTH = struct.Struct(">Q")
 _WATCH_S = 0.05
@@ -136,6 +138,13 @@ class Logged(NamedTuple):
     delivery: int
     fields: dict[str, Any]
     files: list[str]
+
+
+class Usage(NamedTuple):
+    """The CPU time of the process and its children, during a period in which it had jobs."""
+
+    cpu_s: float
+    wall_s: float
 
 
 class Blocker(NamedTuple):

@@ -17,6 +17,8 @@ class Control:
     policy = DEFAULT_POLICY
     is_own_fault = False        # the task's function has raised the exception
     has_run = True              # false if the message was settled without a call of its task
+    pool_wakes_parents = False  # so a child of a gather may leave its acknowledgement to the pool
+    is_child = False            # it does that
     forgiven = 0                # attempts before the workflow's last stored step
     interrupt: Callable[["Control"], None] | None = None
     has_no_signal: Callable[[], bool] | None = None     # since its start; only for the main thread

@@ -43,7 +43,7 @@ class Seeds(unittest.TestCase):
     def test_they_are_clean_and_reach_the_rare_cases(self):
         self.assertLessEqual(
             {"Requeue", "probe", "kill", "time limit", "the worker process crashed", "cancelled",
-             "lost lease", "stopped", "stopped without a lease", "Cancel", "suspect",
+             "lost lease", "stopped", "stopped without a lease", "Cancel", "suspect", "extras",
              "STALE", "DEAD_LETTERED", "the pool stopped before the job finished"},
             run(range(runs(40, 300))).keys())
 

@@ -7,7 +7,7 @@ from unittest import mock
 
 from raftnet.client.calls import dequeues
 from raftnet.client.workers.attempts import CRASH
-from raftnet.client.workers.core.actions import Cancel, Lease, Order, Poll
+from raftnet.client.workers.core.actions import Cancel, Describe, Lease, Order, Poll
 from raftnet.client.workers.core.core import PoolCore
 from raftnet.client.workers.core.jobs import Settings
 from raftnet.client.workers.pool.broker import Broker
@@ -37,6 +37,9 @@ class World:
         self.core = PoolCore(Settings(
             self.queues, chance.randint(1, 3), chance.choice([1, 1, 4]), chance.choice([1, 1, 6]),
             LEASE_S, chance.choice([None, 2.0]), chance.random() < 0.5, GRACE_S), self._network)
+        if seed % 4 == 0:       # these seeds also have longer backlogs of mostly quick jobs
+            self.core.settings.adapts, self.core.settings.prefetch = True, 1
+            self.durations_s += [0.001] * 40
         self._broker = Broker(self.core, self._network, self.checks, lambda: self.clock.now)
         self._jobs_max = chance.choice([math.inf, math.inf, 3])
         self._processes, self._requests = {}, []
@@ -123,7 +126,8 @@ class World:
         self._network.is_lossy = False
 
     def _submit(self):
-        for queue in self.chance.choices(self.queues, k=self.chance.randint(1, 8)):
+        most = 80 if self.core.settings.adapts else 8
+        for queue in self.chance.choices(self.queues, k=self.chance.randint(1, most)):
             self.checks.submitted.append(self.store.queue(queue).submit(
                 "", group=self.chance.choice([None, None, "g"])))
 
@@ -196,6 +200,8 @@ class World:
                 self._send(action)
             elif action.worker in self._processes:
                 self._processes[action.worker].obey(action.verb, action.job, action.cause)
+        if core.jobs.extras:
+            self.checks.seen["extras"] += 1
         assert core.wake_at > now, "the pool is spinning"
         assert now < self._kill_at + 0.02 or all(
             each.is_killed or not each.running for each in self._processes.values()
@@ -216,7 +222,7 @@ class World:
             self._requests.remove(request)
             self.checks.answered(request)
 
-        queues = ([request.queue] if isinstance(request, Lease | Poll | Cancel)
+        queues = ([request.queue] if isinstance(request, Lease | Poll | Cancel | Describe)
                   else [job.message.queue for job in request.jobs])
         assert len(set(map(self._network.shard_of, queues))) == 1, "a request needs two shards"
         self._requests.append(request)

@@ -17,6 +17,7 @@ class Lease:
     count: int
     waits: bool
     removed: int
+    is_extra: bool = False      # see prefetching.py
 
 
 @dataclass(slots=True, eq=False)
@@ -61,6 +62,12 @@ class Cancel(NamedTuple):
     ids: list[int]
 
 
+class Describe(NamedTuple):
+    """Find out whether a queue has a limit on its deliveries."""
+
+    queue: str
+
+
 class Order(NamedTuple):
     """Start or stop a job, ask which job blocks a worker, let an idle worker exit, or kill one."""
 
@@ -70,5 +77,5 @@ class Order(NamedTuple):
     cause: Cause | None = None
 
 
-Request = Lease | Settle | Requeue | Extend | Poll | Cancel
+Request = Lease | Settle | Requeue | Extend | Poll | Cancel | Describe
 Action = Request | Order

@@ -1,7 +1,7 @@
 """PoolCore: takes a pool's events and the time, and returns its actions.
 
 Call `act` after events, and at `wake_at`. A message uses an attempt only if the function was called
-with it. `leasing`, `polling` and `stopping` take the answers to their own actions.
+with it. `leasing`, `prefetching`, `polling` and `stopping` take the answers to their own actions.
 """
 
 import itertools
@@ -34,6 +34,7 @@ from raftnet.client.workers.core.jobs import (
 )
 from raftnet.client.workers.core.leasing import Leasing
 from raftnet.client.workers.core.polling import Polling
+from raftnet.client.workers.core.prefetching import Prefetching
 from raftnet.client.workers.core.stopping import Stopping
 from raftnet.client.workers.core.suspects import Suspects
 from raftnet.wire.queueresults import Outcome
@@ -49,9 +50,11 @@ class PoolCore:
         self.jobs = Jobs(settings.queues)
         self.workers: list[Worker] = []
         self.completed = 0          # jobs whose messages were acknowledged
+        self.ended, self.busy_s = 0, 0.0        # all attempts, and their total duration
         self.is_stopping = False
         self._outbox: list[Action] = []
         self.leasing = Leasing(settings, self.jobs, shards, self._outbox)
+        self.prefetching = Prefetching(settings, self.jobs, self._outbox)
         self.stopping = Stopping(self.jobs, self.workers, self._outbox)
         self.polling = Polling(self.jobs, self._outbox)
         self._suspects = Suspects(settings, self.workers)
@@ -63,7 +66,7 @@ class PoolCore:
     def wake_at(self) -> float:
         return min(self._batching.wake_at, self.stopping.wake_at, self._extend_at,
                    self.polling.wake_at, self.polling.held_until, self._suspects.wake_at,
-                   math.inf if self.is_stopping else self.leasing.wake_at)
+                   self.prefetching.wake_at, math.inf if self.is_stopping else self.leasing.wake_at)
 
     def capacity(self) -> int:
         """Return how many messages to hold. Prefetching grows with the jobs that are done, so that
@@ -78,10 +81,16 @@ class PoolCore:
         """Return the actions that are due, in order."""
         if now >= self.stopping.wake_at:
             self.stopping.scan(now)
+        if now >= self.prefetching.wake_at:
+            self.prefetching.check(now)
+            self.leasing.wake_at = now
         self._start_jobs(now)
         for settle in self._batching.take(now, self.is_stopping):
             if not isinstance(settle.route, str):
                 settle.leases = self.leasing.replace(settle.jobs, self.capacity())
+                if self.settings.adapts and not self.is_stopping:
+                    settle.leases += self.prefetching.leases(
+                        settle, self.leasing.with_backlog(settle.jobs), now)
             self._outbox.append(settle)
         if now >= self.leasing.wake_at and not self.is_stopping:
             self.leasing.refill(self.capacity(), now)
@@ -228,6 +237,9 @@ class PoolCore:
         if job.is_cancelled and ending != ACK:
             ending = ending_of(Cause.CANCELLED)
         job.duration_s = now - job.started
+        self.ended, self.busy_s = self.ended + 1, self.busy_s + job.duration_s
+        if self.settings.adapts:
+            self.prefetching.finished(job, now)
         if job.outcome is None:
             job.ending, job.result = ending, result
         self._batching.add(job, now)
@@ -237,6 +249,7 @@ class PoolCore:
     def settled(self, settle: Settle, now: float, has_moved: bool = False) -> None:
         """Answer a Settle. Its jobs have their outcomes, unless the request was refused."""
         self._batching.answered(settle, now)
+        self.prefetching.settled(settle, now)
         for job in settle.replacements:
             self.jobs.move(job, READY)
             if job.is_cancelled:

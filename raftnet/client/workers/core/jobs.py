@@ -43,6 +43,7 @@ class Settings:
     time_limit_s: float | None
     burst: bool
     grace_s: float
+    adapts: bool = field(default=False, kw_only=True)       # --prefetch auto
 
 
 class Shards(Protocol):
@@ -94,6 +95,7 @@ class Job:
     ending: Ending | None = None
     is_requested: bool = False          # the function chose its ending, and did not fail
     result: JobResult | None = None
+    is_child: bool = False              # of a gather, whose parent the pool may have to wake
     trace: str = ""
     outcome: Outcome | None = None      # the cluster's answer
 
@@ -108,6 +110,7 @@ class Jobs:
     def __init__(self, queues: list[str]) -> None:
         self.by_state = [OrderedDict[Job, None]() for _ in State]
         self.counts = {queue: [0] * len(State) for queue in queues}
+        self.extras: set[Job] = set()       # they take no slot (prefetching.py)
         self.added = self.removed = 0
 
     def __len__(self) -> int:
@@ -125,6 +128,7 @@ class Jobs:
         counts[job.state] -= 1
         if state is None:
             self.removed += 1
+            self.extras.discard(job)
         else:
             job.state, self.by_state[state][job] = state, None
             counts[state] += 1

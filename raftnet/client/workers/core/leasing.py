@@ -71,7 +71,7 @@ class Leasing:
 
     def _occupied(self) -> int:
         """Return the slots in use. For a queue, those that it awaits are not free either."""
-        count, stalled = len(self._jobs), self.stalls.stalled
+        count, stalled = len(self._jobs) - len(self._jobs.extras), self.stalls.stalled
         for lease in self._reserving:
             count += lease.count * (lease.queue not in stalled)
         return count - sum(map(self._jobs.outgoing, stalled)) if stalled else count
@@ -158,6 +158,8 @@ class Leasing:
     def replace(self, jobs: list[Job], capacity: int) -> list[Lease]:
         """Return the leases for the slots of jobs that are being acknowledged. The jobs keep their
         slots until the reply arrives, so these leases reserve none, and need not be sent."""
+        if self._jobs.extras:
+            jobs = [job for job in jobs if job not in self._jobs.extras]
         leases, count, stalled = [], len(jobs), self.stalls.stalled
         if stalled:
             count -= sum(job.message.queue in stalled for job in jobs)
@@ -179,6 +181,12 @@ class Leasing:
             self._consumers[lease.queue] = self._consumers.pop(lease.queue)
         return leases
 
+    def with_backlog(self, jobs: list[Job]) -> list[str]:
+        """Return the queues of these jobs that probably have more messages."""
+        return [queue for queue in dict.fromkeys([job.message.queue for job in jobs])
+                if self._consumers[queue].empty_after is None
+                and queue not in self.stalls.stalled][:_REPLACING_MAX]
+
     def replaced(self, settle: Settle, lease: Lease, messages: list[LeasedMessage] | None) -> None:
         """Answer a lease of a Settle. If it was refused (None), its queue keeps its turn, and
         `refill` repeats it alone. A burst does that for an empty queue too, to learn why."""
@@ -190,15 +198,19 @@ class Leasing:
         for message in messages:
             self._jobs.add(job := Job(message, EARLY, bool(self.stalls.stalled)))
             settle.replacements.append(job)
+            if lease.is_extra:
+                job.is_pinned = False
+                self._jobs.extras.add(job)
 
     # --- messages without a slot
 
     def _requeue_surplus(self, capacity: int, now: float) -> None:
         jobs = self._jobs
-        count = sum(map(len, jobs.by_state[READY:REQUEUING])) - capacity - sum(
+        count = sum(map(len, jobs.by_state[READY:REQUEUING])) - capacity - len(jobs.extras) - sum(
             jobs.counts[queue][FINISHED] + jobs.counts[queue][SETTLING]
             for queue in self.stalls.stalled)
-        newest = (job for job in reversed(jobs.by_state[READY]) if not job.is_pinned)
+        newest = (job for job in reversed(jobs.by_state[READY])
+                  if not job.is_pinned and job not in jobs.extras)
         if count > 0 and now >= self._requeue_at:
             surplus = list(islice(newest, min(count, _COUNT_MAX)))
             for job in surplus:

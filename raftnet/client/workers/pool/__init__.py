@@ -5,7 +5,7 @@ import contextlib
 import math
 import threading
 from collections.abc import Callable, Sequence
-from typing import Any
+from typing import Any, Literal
 
 from raftnet.client.base import ClientBase
 from raftnet.client.core.endpoint import Endpoint
@@ -40,7 +40,7 @@ class WorkerPool:
     of the first signal, or 0."""
 
     def __init__(self, messages: Any, function: Function | str, processes: int = 4,
-                 lease_s: Time = 30.0, prefetch: int = 1, grace_s: Time = 8.0, *,
+                 lease_s: Time = 30.0, prefetch: int | Literal["auto"] = 1, grace_s: Time = 8.0, *,
                  time_limit_s: Time | None = None, concurrency: int = 1,
                  max_jobs: int | None = None, setup: Function | str | None = None,
                  burst: bool = False, start_limit_s: Time | None = None, reload: bool = False,
@@ -61,7 +61,8 @@ class WorkerPool:
             setup=None if setup is None else pack(setup),
             processes=_count(processes, "processes", PROCESSES_MAX),
             concurrency=_count(concurrency, "concurrency", CONCURRENCY_MAX),
-            prefetch=bounded_count(prefetch, "dequeue_count_max", "prefetch"),
+            prefetch=_prefetch(prefetch),
+            adapts=prefetch == "auto",
             lease_s=bounded_milliseconds(lease_s, "lease_s", "lease_ms_max") / 1000,
             grace_s=_grace(grace_s),
             time_limit_s=_limit(time_limit_s, "time_limit_s"),
@@ -156,6 +157,14 @@ def _count(count: int, name: str, most: int) -> int:
     if not isinstance(count, int) or not 1 <= count <= most:
         raise MalformedError(f"{name} must be an integer from 1 to {most}, not {count!r}")
     return count
+
+
+def _prefetch(prefetch: int | str) -> int:
+    if not isinstance(prefetch, str):
+        return bounded_count(prefetch, "dequeue_count_max", "prefetch")
+    if prefetch != "auto":
+        raise MalformedError(f'prefetch must be an integer or "auto", not {prefetch!r:.100}')
+    return 1
 
 
 def _grace(time: Time) -> float:

@@ -1,8 +1,8 @@
 """Broker: sends the core's requests to the cluster, passes the answers back, and logs each job.
 
 If a request with several results is refused, each is sent alone. A result that cannot be stored
-fails its job, which is not repeated. This file awaits only the cluster, so the seeded test runs it
-without an event loop.
+fails its job, which is not repeated; only the child of a gather is retried. This file awaits only
+the cluster, so the seeded test runs it without an event loop.
 """
 
 import contextlib
@@ -10,21 +10,24 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any
 
-from raftnet.client.calls import cancelling, leases
+from raftnet.client.calls import cancelling, leases, workflows
 from raftnet.client.calls.dequeues import WAIT_PIECE_S
 from raftnet.client.calls.heldleases import lost_text
 from raftnet.client.calls.queues import describe
 from raftnet.client.calls.retrying import may_heal
 from raftnet.client.calls.steps import OPERATION_AT, Command
 from raftnet.client.core.authentication import is_shut_out
-from raftnet.client.values.checks import milliseconds, queue_name
+from raftnet.client.values.checks import milliseconds, queue_name, to_bytes
 from raftnet.client.values.endings import ACK, CANCELLED, Ending
 from raftnet.client.values.receipts import LeasedMessage, default_consumer, read_leased
 from raftnet.client.values.results import JobResult
 from raftnet.client.values.statuses import check_status, is_too_old
+from raftnet.client.values.storedsteps import JobKeys
 from raftnet.client.workers import failures
+from raftnet.client.workers.attempts import Cause, ending_of
 from raftnet.client.workers.core.actions import (
     Cancel,
+    Describe,
     Extend,
     Lease,
     Poll,
@@ -33,7 +36,7 @@ from raftnet.client.workers.core.actions import (
     Settle,
 )
 from raftnet.client.workers.core.core import PoolCore
-from raftnet.client.workers.core.jobs import Job
+from raftnet.client.workers.core.jobs import Job, by_route
 from raftnet.client.workers.pool import polls
 from raftnet.client.workers.pool.cluster import Call, Cluster
 from raftnet.client.workers.pool.combined import Combined
@@ -42,6 +45,7 @@ from raftnet.client.workers.pool.sweeping import Sweeping
 from raftnet.config import MachineConfig
 from raftnet.errors import ErrorCode, RaftnetError, RefusedError
 from raftnet.wire.commands import Status
+from raftnet.wire.kvcommands import encode_kv_get
 from raftnet.wire.queuecommands import Setting, encode_lease, newest_form
 from raftnet.wire.queueresults import Outcome
 
@@ -73,10 +77,20 @@ class Broker:
             return self._poll(request)
         if isinstance(request, Cancel):
             return self._cancel(request)
+        if isinstance(request, Describe):
+            return self._read_limits(request.queue)
         return self._extend(request) if isinstance(request, Extend) else self._requeue(request)
 
     def _describe(self, queue: str) -> Call:
         return lambda caller: describe(caller, self._names[queue], None)
+
+    async def _read_limits(self, queue: str) -> None:
+        is_unlimited = False
+        with contextlib.suppress(RaftnetError):
+            found = await self._cluster.try_once(self._describe(queue))
+            is_unlimited = not (found.bound or found.settings.get(Setting.RATE_PER_DAY)
+                                or found.settings.get(Setting.LEASED_MAX))
+        self._core.prefetching.described(queue, is_unlimited)
 
     async def _lease(self, lease: Lease) -> None:
         is_burst = self._core.settings.burst
@@ -163,6 +177,8 @@ class Broker:
         try:
             if settle.ending == ACK:
                 await self._acknowledge(jobs, settle)
+                if children := [job for job in jobs if job.is_child]:
+                    await self._wake_parents(children)
             elif settle.ending == CANCELLED:
                 await self._remove(jobs)
             elif settle.ending is not None:
@@ -202,6 +218,11 @@ class Broker:
             elif len(jobs) > 1:         # a receipt is stale, or the results are too large together
                 for job in jobs:
                     await self._acknowledge([job])
+            elif error.code == ErrorCode.FULL and (job := jobs[0]).is_child:
+                job.result, job.is_requested = None, False
+                job.ending = ending_of(Cause.UNABLE, error.with_traceback(None), job.policy,
+                                       job.message.deliveries, job.message.delivery)
+                await self._give_back(job.ending, jobs)
             elif error.code == ErrorCode.FULL:
                 jobs[0].result = _FULL
                 await self._acknowledge(jobs)
@@ -213,10 +234,13 @@ class Broker:
 
     async def _send_with_leases(self, ack: Command[list[Outcome]], settle: Settle | None,
                                 waits_for_memory: bool) -> list[Outcome]:
-        """Send an acknowledgement, with the leases that replace its jobs if they fit."""
+        """Send an acknowledgement, with the leases that replace its jobs if they fit. The same
+        request finds the children for which no parent is waiting."""
         if settle is None or settle.leases is None:
             return await self._cluster.perform(lambda _: ack, waits_for_memory)
-        combined = Combined([ack.command, *map(self._encode, settle.leases)])
+        children = [job for job in settle.jobs if job.is_child]
+        combined = Combined([ack.command, *map(self._encode, settle.leases),
+                             *[encode_kv_get(_awaited(job)) for job in children]])
         (status, payload), *leased = await self._cluster.perform(
             combined if combined.fits else Combined([ack.command]), waits_for_memory)
         for lease, (answer, data) in zip(settle.leases, leased, strict=False):
@@ -224,7 +248,18 @@ class Broker:
             self._core.leasing.replaced(
                 settle, lease, messages if messages or answer == Status.EMPTY else None)
         check_status(status, payload, ack.command[OPERATION_AT])
+        for job, (answer, _) in zip(children, leased[len(settle.leases):], strict=False):
+            job.is_child = answer != Status.EMPTY
         return ack.read(status, payload)
+
+    async def _wake_parents(self, children: list[Job]) -> None:
+        """If this fails, a parent wakes by its timer."""
+        ended = [job for job in children
+                 if job.is_acknowledged or job.outcome == Outcome.DEAD_LETTERED]
+        for jobs in by_route(ended, self._cluster).values():
+            with contextlib.suppress(RaftnetError):
+                await self._cluster.try_once(
+                    partial(workflows.wake_parents, requests=list(map(_awaited, jobs))))
 
     def _encode(self, lease: Lease) -> bytes:
         plain = encode_lease(self._names[lease.queue], self._lease_ms, lease.count, 0,
@@ -255,6 +290,10 @@ class Broker:
         for job, outcome in zip(jobs, outcomes, strict=True):
             # The message knows the request that was executed: a nack, if a release was refused.
             job.ending, job.outcome = job.message._ending or ending, outcome
+
+
+def _awaited(child: Job) -> bytes:
+    return to_bytes(JobKeys(child.message.queue, child.message.id).awaited)
 
 
 def _has_backoff(job: Job) -> bool:

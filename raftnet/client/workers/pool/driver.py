@@ -6,18 +6,19 @@ import math
 from collections.abc import Callable
 from typing import Any
 
+from raftnet.client.values.results import JobResult
 from raftnet.client.workers import channel
 from raftnet.client.workers.attempts import Policy
 from raftnet.client.workers.core.actions import (
-    Cancel,
-    Extend,
     Lease,
     Order,
-    Poll,
     Request,
+    Requeue,
+    Settle,
 )
 from raftnet.client.workers.core.core import PoolCore
 from raftnet.client.workers.core.jobs import FINISHED, Settings, Worker
+from raftnet.client.workers.pool.advice import Advisor
 from raftnet.client.workers.pool.broker import Broker
 from raftnet.client.workers.pool.cluster import Cluster
 from raftnet.client.workers.pool.log import PoolLog
@@ -31,6 +32,7 @@ class Driver:
     def __init__(self, settings: Settings, cluster: Cluster, log: PoolLog, stores_tracebacks: bool,
                  on_end: Callable[[BaseException | None], None]) -> None:
         self.core = PoolCore(settings, cluster)
+        self.advisor = Advisor(self.core, cluster)
         self._log, self._on_end, self._stores_tracebacks = log, on_end, stores_tracebacks
         self._loop = asyncio.get_running_loop()
         self._broker = Broker(self.core, cluster, log, self._loop.time)
@@ -67,7 +69,9 @@ class Driver:
         elif (job := worker.jobs.get(report[1])) is None:
             return
         elif report[0] in (channel.SUCCEEDED, channel.EXITED):
-            core.finished(worker, job, now, has_exited=report[0] == channel.EXITED)
+            job.is_child, *result = report[2:] or (False,)
+            core.finished(worker, job, now, result=JobResult(*result) if result else None,
+                          has_exited=report[0] == channel.EXITED)
         else:
             job.task, limit_s, *policy = report[2:] or ("", core.settings.time_limit_s)
             if policy:
@@ -143,7 +147,7 @@ class Driver:
 
     async def finish(self) -> None:
         """Wait until the messages are settled. Call it when all processes have ended."""
-        while tasks := self._tasks(lambda request: not isinstance(request, Extend | Poll | Cancel)):
+        while tasks := self._tasks(lambda request: isinstance(request, Lease | Settle | Requeue)):
             await asyncio.wait(tasks)
         await self._tracebacks.finish()
         await self._broker.sweeping.finish()

@@ -29,6 +29,7 @@ _WAITING_MAX = 10_000       # units: a line is one, and one more for each _UNIT 
 _UNIT = 2_048
 _SLOW_FROM = 1_000          # waiting units, from which on each costs its sender _SLOW_S
 _SLOW_S = 0.0005
+_BUSY_S, _COLLECT_S = 0.01, 0.05    # if jobs end this often, their lines are collected for so long
 _HEADINGS = ("Traceback (most recent call last):",
              "The above exception was the direct cause of the following exception:",
              "During handling of the above exception, another exception occurred:")
@@ -45,6 +46,7 @@ class PoolLog:
         self._added = self._handled = 0     # units; each is changed by one thread
         self._slow_until = 0.0
         self._dropped = 0
+        self._closing = threading.Event()
         self._thread = threading.Thread(target=self._handle, name="raftnet log", daemon=True)
         self._thread.start()
 
@@ -105,6 +107,7 @@ class PoolLog:
         """Wait for the remaining lines to be written, but not for long."""
         self._note_dropped()
         self._records.put(None)
+        self._closing.set()
         self._thread.join(END_S)
 
     def _add(self, level: int, text: str, trace: str = "",
@@ -132,6 +135,7 @@ class PoolLog:
             self._dropped = 0
 
     def _handle(self) -> None:
+        previous = 0.0
         while (waiting := self._records.get()) is not None:
             record, files, units = waiting
             with contextlib.suppress(Exception):        # a broken handler must not end the log
@@ -140,6 +144,11 @@ class PoolLog:
                 else:
                     _handle_forwarded(record, files)
             self._handled += units
+            if files is None and record.levelno == logging.INFO:
+                # Waking for each line would take the GIL just when the pool starts its next jobs.
+                if record.created < previous + _BUSY_S and self._records.empty():
+                    self._closing.wait(_COLLECT_S)
+                previous = record.created
 
 
 def _handle_forwarded(record: logging.LogRecord, files: list[str]) -> None:
@@ -155,6 +164,8 @@ def _handle_forwarded(record: logging.LogRecord, files: list[str]) -> None:
 
 def _indented(text: str, trace: str) -> str:
     """Join the two, and indent the further lines that are not the structure of a traceback."""
+    if not trace and text.isprintable():
+        return text
     first, *rest = f"{text}\n{trace}".splitlines()
     return "\n".join([first, *(line if _is_structure(line) else f"  {line}" for line in rest)])
 

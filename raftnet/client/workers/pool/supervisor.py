@@ -29,7 +29,7 @@ from raftnet.client.workers.pool.process import (
 )
 from raftnet.errors import ErrorCode, MalformedError, RaftnetError, RefusedError
 
-_ABOUT_THE_POOL = {channel.Imported, Described, Deployed}       # reports
+_ABOUT_THE_POOL = {channel.Imported, channel.Usage, Described, Deployed}       # reports
 _TICK_S = 1.0
 _STARTS_MAX = 5             # attempts, if a new pool's process is killed each time
 SLOW_START_S = 20.0         # then a process that is still starting is reported
@@ -69,6 +69,7 @@ class Supervisor:
         self._use(cluster, [])      # until the first process has described its app
         self._is_serving = self._is_deployed = False
         self._processes: list[WorkerProcess] = []
+        self._advising: asyncio.Task[None] | None = None
         self._orphans = Orphans()
         self._tasks: set[asyncio.Task[None]] = set()
         self._started = 0           # processes of the initial set that are ready
@@ -103,6 +104,8 @@ class Supervisor:
         ticking = asyncio.create_task(self._tick())
         await self._stopping.wait()
         self._connecting.cancel()
+        if self._advising is not None:
+            self._advising.cancel()
         await self._shut_down()
         ticking.cancel()
         if self._error is not None:
@@ -138,6 +141,8 @@ class Supervisor:
             self._driver.on_report(process, report)
         elif isinstance(report, channel.Imported) and self._sources is not None:
             self._sources.setdefault(*report)
+        elif isinstance(report, channel.Usage):
+            self._driver.advisor.note(report)
         elif isinstance(report, Deployed):
             self._is_deployed = True
             if report.error:
@@ -156,10 +161,14 @@ class Supervisor:
             if client_for or not self._options.queues:
                 await self._cluster.connect(queue_name(self._queues[0]))
             self._is_serving = True
+            self._advising = asyncio.create_task(self._advise())
             for queue in self._options.queues if app.queues else ():
                 if queue not in app.queues:
                     self._log.warn(_unknown_queue(queue, app.queues))
         process.send(self._cluster.endpoint)
+
+    async def _advise(self) -> None:
+        self._log.warn(await self._driver.advisor.wait())
 
     async def _tick(self) -> None:
         while True:

@@ -1,6 +1,7 @@
 """Runner: calls the function for each message of a worker process, and reports to the pool."""
 
 import inspect
+import os
 import pathlib  # noqa: F401  # for ending_after, as a failed job may leave no file descriptor
 import threading
 import traceback
@@ -9,6 +10,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from raftnet.client.client import Client
+from raftnet.client.core.clocks import clock
 from raftnet.client.core.logs import warn
 from raftnet.client.values.endings import ACK, CANCELLED, TASK_CALLERS, has_failed
 from raftnet.client.values.receipts import LeasedMessage
@@ -31,6 +33,7 @@ from raftnet.client.workers.channel import (
     Settled,
     Startup,
     Stop,
+    Usage,
     message_of,
 )
 from raftnet.client.workers.control import Control
@@ -43,6 +46,7 @@ if TYPE_CHECKING:
     from raftnet.client.workers.worker.asyncjobs import AsyncJobs
 
 _NAME_MAX = 100             # characters of a task's name in the log
+_USAGE_S = 5.0              # between two reports of the CPU time
 _OWN = ("raftnet.client.workers.",)
 
 
@@ -61,6 +65,10 @@ def _drop_frames(error: BaseException, modules: tuple[str, ...]) -> None:
     BaseException.with_traceback(error, frames)     # the exception may be immutable
 
 
+def _usage() -> Usage:
+    return Usage(sum(os.times()[:4]), clock())
+
+
 class Runner:
     """The jobs of this process."""
 
@@ -76,6 +84,8 @@ class Runner:
         self._async_jobs: AsyncJobs | None = None
         self._running: dict[int, LeasedMessage] = {}
         self._interrupter = Interrupter()
+        self._is_newest = startup.version > 2
+        self._measured, self._ended_at = _usage(), 0.0
         channel.on_stop = self._on_stop
         if self._app is not None:
             self._app.event_loop = lambda: self._on_loop().loop
@@ -118,6 +128,9 @@ class Runner:
             self._client._client_state.handed_over[message.id, message.delivery] = message
             message.client, message._on_settled = self._client, self._settled
             message._in_pool, message._control = True, Control()
+            message._control.pool_wakes_parents = self._is_newest and self._app is not None
+            if not self._running and clock() > self._ended_at + _USAGE_S:
+                self._measured = _usage()       # the idle time does not count
             self._running[message.delivery] = message
             if self._signals is not None:
                 message._control.has_no_signal = partial(self._signals.has_none_since,
@@ -144,7 +157,7 @@ class Runner:
         limit_s = policy.time_limit_s or self._startup.time_limit_s
         if policy.call_limit_s:
             limit_s = min(policy.call_limit_s, limit_s or policy.call_limit_s)
-        more = policy[:FOR_POOL] if policy != DEFAULT_POLICY and self._startup.version > 2 else ()
+        more = policy[:FOR_POOL] if policy != DEFAULT_POLICY and self._is_newest else ()
         self._channel.send((kind, message.delivery, name if name.isprintable()
                             else ascii(name)[1:-1][:_NAME_MAX], limit_s, *more))
         return limit_s
@@ -178,12 +191,21 @@ class Runner:
             raise error or SystemExit
         isolation.flush_output()
         control = self._running.pop(message.delivery)._control
+        self._ended_at = clock()
+        if self._ended_at > self._measured.wall_s + _USAGE_S and self._is_newest:
+            before, self._measured = self._measured, _usage()
+            self._channel.send(Usage(self._measured.cpu_s - before.cpu_s,
+                                     self._measured.wall_s - before.wall_s))
         is_late = Cause.TIME_LIMIT in control.causes
         if error is None and not is_late:
             # If the lease's reply did not say whether it is a job, the cluster decides.
-            has_result = value is not None and message._keep_ms != 0
-            self._channel.send(Finished(message.delivery, ACK, "", JobResult.of(value))
-                               if has_result else (SUCCEEDED, message.delivery))
+            result = JobResult.of(value) if value is not None and message._keep_ms != 0 else None
+            if not (result or control.is_child):
+                self._channel.send((SUCCEEDED, message.delivery))
+            elif self._is_newest:
+                self._channel.send((SUCCEEDED, message.delivery, control.is_child, *(result or ())))
+            else:
+                self._channel.send(Finished(message.delivery, ACK, "", result))
         elif not is_late and is_clean_exit(error) and self._signals and control.has_no_signal():
             self._channel.send((EXITED, message.delivery))
         else:
