@@ -7,7 +7,7 @@ Machines are noisy: compare figures of one run, quote medians. What an operation
 benchworks.py; its latency is that of the request frame it travelled in. With `--delay` there is a
 line for each delay (benchdelay.py), and with `--versus-plain` one for each load (benchsecured.py).
 `--work workers`, `backlog` and `snapshots` are in benchworkers.py, benchbacklog.py and
-benchsnapshots.py, and `--shards` in benchshards.py.
+benchsnapshots.py, `--work tasks` in benchtasks.py, and `--shards` in benchshards.py.
 """
 
 import argparse
@@ -27,7 +27,7 @@ from raftnet.cli import arguments as kinds
 from raftnet.client.core.endpoint import SECRET_VARIABLE, URL_VARIABLE, Endpoint, endpoint_of
 from raftnet.errors import MalformedError, RaftnetError
 from raftnet.input.repeats import RepeatWarningParser
-from tools.measure import benchbacklog, benchshards, benchsnapshots, benchworkers
+from tools.measure import benchbacklog, benchshards, benchsnapshots, benchtasks, benchworkers
 from tools.measure.benchcheckouts import compare_rates
 from tools.measure.benchdelay import CLIENTS, MTU, OUTSTANDING, RUNS, measure_delays, parse_delays
 from tools.measure.benchjobs import NUMBER_BYTES
@@ -41,7 +41,8 @@ _FILL = 1_000_000
 _SHARDS_MAX = 16
 # The workloads that consist of whole runs on new clusters, and the kinds of each.
 _KINDS = {"workers": benchworkers.KINDS, "backlog": benchbacklog.KINDS,
-          "snapshots": benchsnapshots.KINDS}
+          "snapshots": benchsnapshots.KINDS, "tasks": benchtasks.KINDS}
+_SCALED = "snapshots", "tasks"
 
 _DESCRIPTION = """\
 Measure the throughput and latency of a cluster, and print the result as one
@@ -63,6 +64,10 @@ workloads:
               the kinds are work, work-prefetch, consume and consume-async,
               and on request task, task-keep (which stores results), and
               celery, dramatiq and huey, which need Redis
+  tasks       tasks and workflows with stored results; the kinds are empty,
+              blocking, threads, flows, steps, large-steps and fan-out; add
+              :auto for --prefetch auto, or :celery, :dramatiq or :dbos for
+              another system; `--kinds all` runs every combination
   backlog     fill one queue, restart a node and drain the queue; reports
               memory, disk space and times; the kinds are plain and ttl
   snapshots   fixed amounts of work, with the snapshots that they cause; the
@@ -161,11 +166,11 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--runs", type=int, metavar="R", help="with --delay, --versus-plain, "
                         "--shards, --against or a workload with kinds: report the median of this "
                         f"many runs (default: {RUNS}; with --work backlog or snapshots, 1)")
-    parser.add_argument("--kinds", metavar="KIND,...", help="with --work workers, backlog or "
-                        "snapshots: the kinds to measure, one line each; see below (default: all "
-                        "of raftnet's)")
+    parser.add_argument("--kinds", metavar="KIND,...", help="with --work workers, tasks, backlog "
+                        "or snapshots: the kinds to measure, one line each; see below (default: "
+                        "all of raftnet's)")
     parser.add_argument("--scale", type=float, default=1.0, metavar="FACTOR", help="with --work "
-                        "snapshots: multiply the amounts of work by this (default: %(default)s)")
+                        "snapshots or tasks: multiply the amounts of work by this (default: 1)")
     parser.add_argument("--against", metavar="DIRECTORY", help="with --local: also measure this "
                         "other checkout of raftnet, in alternating runs")
     parser.add_argument("--idle", type=kinds.wait, metavar="TIME", help="with --work backlog: "
@@ -196,6 +201,7 @@ def _set_defaults(arguments: argparse.Namespace) -> None:
     defaults = {"payload": _PAYLOAD, "fill": _FILL, "runs": RUNS} | {
         "workers": {"fill": None, "clients": benchworkers.PROCESSES,
                     "kinds": ",".join(benchworkers.OWN)},
+        "tasks": {"kinds": ",".join(benchtasks.LOADS)},
         "backlog": {"payload": benchbacklog.PAYLOAD, "runs": 1, "idle": benchbacklog.IDLE_S,
                     "kinds": ",".join(benchbacklog.KINDS)},
         "snapshots": {"runs": 1, "kinds": ",".join(benchsnapshots.KINDS)}}.get(arguments.work, {})
@@ -210,17 +216,17 @@ def _check_kinds(parser: argparse.ArgumentParser, arguments: argparse.Namespace)
     if not arguments.local or sys.platform != "linux":
         parser.error(f"--work {work} needs --local N, and runs on Linux only")
     for name in ("outstanding", "batch", "seconds", "warmup", "delay", "secret", "versus_plain",
-                 *{"workers": ["idle"], "backlog": ["clients"],
+                 *{"workers": ["idle"], "backlog": ["clients"], "tasks": ["idle", "clients"],
                    "snapshots": ["idle", "clients"]}[work]):
         if getattr(arguments, name) != parser.get_default(name):
             parser.error(f"--{name.replace('_', '-')} cannot be used with --work {work}")
-    arguments.kinds = arguments.kinds.split(",")
+    arguments.kinds = list(_KINDS[work]) if arguments.kinds == "all" else arguments.kinds.split(",")
     for kind in arguments.kinds:
         if kind not in _KINDS[work]:
             parser.error(f"--kinds: unknown kind {kind!r}; choose from {', '.join(_KINDS[work])}")
-    if work == "snapshots":
+    if work in _SCALED:
         if (arguments.fill, arguments.payload) != (_FILL, _PAYLOAD):
-            parser.error("--fill and --payload cannot be used with --work snapshots; use --scale")
+            parser.error(f"--fill and --payload cannot be used with --work {work}; use --scale")
         return
     least = (benchbacklog.MESSAGES_MIN if work == "backlog"
              else benchworkers.JOBS_PER_PROCESS_MIN * arguments.clients)
@@ -277,15 +283,15 @@ def _check(parser: argparse.ArgumentParser, arguments: argparse.Namespace) -> No
         _check_shards(parser, arguments)
     if arguments.against is not None:
         _check_against(parser, arguments)
-    if arguments.scale != 1 and (arguments.work != "snapshots" or not 0 < arguments.scale <= 10):
-        parser.error(f"--scale {arguments.scale:g} needs --work snapshots, and must be above 0 and "
-                     "at most 10")
+    if arguments.scale != 1 and (arguments.work not in _SCALED or not 0 < arguments.scale <= 10):
+        parser.error(f"--scale {arguments.scale:g} needs --work snapshots or tasks, and must be "
+                     "above 0 and at most 10")
     if arguments.work in _KINDS:
         _check_kinds(parser, arguments)
         return
     if (arguments.kinds, arguments.idle) != (None, None):
         parser.error("--kinds and --idle need --work workers or --work backlog; --kinds also goes "
-                     "with --work snapshots")
+                     "with --work snapshots or tasks")
     if not arguments.delay:
         arguments.clients = arguments.clients or CLIENTS
         arguments.outstanding = arguments.outstanding or OUTSTANDING
@@ -307,6 +313,8 @@ def _results(arguments: argparse.Namespace) -> Iterator[dict]:
         yield reference()
     elif arguments.work == "workers":
         yield from benchworkers.measure_workers(arguments)
+    elif arguments.work == "tasks":
+        yield from benchtasks.measure_tasks(arguments)
     elif arguments.work == "backlog":
         yield from benchbacklog.measure_backlog(arguments)
     elif arguments.work == "snapshots":

@@ -228,6 +228,11 @@ class RunsTest(unittest.TestCase):
             for name in names.split():
                 self.assertGreater(lines[kind][name], 0, (kind, name))
 
+    def test_tasks_steps_and_fan_out(self):
+        lines = self.lines("--work tasks --kinds empty:auto,steps,fan-out --scale 0.01")
+        self.assertEqual([line["calls"] for line in lines], [40, 10, 10])
+        self.assertGreater(min(line["calls_per_s"] for line in lines), 0)
+
     def test_a_plain_workload_against_a_checkout(self):
         with mock.patch("tools.measure.benchcheckouts.cluster_of", wraps=cluster_of) as started:
             other = Path(self.enterContext(tempfile.TemporaryDirectory()))

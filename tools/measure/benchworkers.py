@@ -92,13 +92,12 @@ def _end(process: subprocess.Popen) -> None:
     process.wait()
 
 
-class _Run:
+class Run:
     """The files and processes of one run. The stack removes and ends them."""
 
     def __init__(self, kind: str, checkout: str, arguments: argparse.Namespace,
                  stack: contextlib.ExitStack) -> None:
         self._kind, self._checkout, self._arguments, self._stack = kind, checkout, arguments, stack
-        self._jobs = _jobs(kind, arguments)
         self._folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="raftnet-")))
         self._tally, self._ready, self._log = (
             stack.enter_context((self._folder / name).open("ab"))
@@ -106,6 +105,55 @@ class _Run:
         self._settings = {"kind": kind, "processes": arguments.clients, "tally": self._tally.name,
                           "ready": self._ready.name}
         self._workers: list[subprocess.Popen] = []
+
+    def _redis(self) -> tuple[str, int]:
+        """Start a Redis server that syncs before each reply. Returns its URL and its pid."""
+        (port,) = free_ports(1)
+        redis = self._start(["redis-server", "--bind", HOST, "--port", str(port), "--dir",
+                             str(self._folder), "--appendonly", "yes", "--appendfsync", "always"])
+        wait_until(lambda: redis.poll() is not None or port_is_taken(f"{HOST}:{port}"), _STALL_S,
+                   "redis-server accepts connections")
+        if redis.returncode is not None:
+            raise self._failure("redis-server exited")
+        return f"redis://{HOST}:{port}", redis.pid
+
+    def _start(self, command: list[str], user: str | None = None) -> subprocess.Popen:
+        environment = own_environment() | {
+            benchjobs.VARIABLE: json.dumps(self._settings), "C_FORCE_ROOT": "1",    # for Celery
+            "PYTHONPATH": os.pathsep.join([self._checkout, os.path.dirname(benchjobs.__file__)])}
+        process = subprocess.Popen(
+            command, cwd=self._folder, env=environment, stdin=subprocess.DEVNULL, stdout=self._log,
+            stderr=self._log, start_new_session=True, user=user,
+            preexec_fn=die_with_parent)     # noqa: PLW1509  # it only calls prctl
+        self._stack.callback(_end, process)
+        return process
+
+    def _done(self) -> int:
+        return os.fstat(self._tally.fileno()).st_size // NUMBER_BYTES
+
+    def _wait(self, condition: Callable[[], bool], what: str) -> None:
+        """Wait for the condition, as long as the workers run and finish jobs."""
+        done, deadline = -1, 0.0
+        while not condition():
+            if any(worker.poll() is not None for worker in self._workers):
+                raise self._failure("a worker exited")
+            if done != self._done():
+                done, deadline = self._done(), time.monotonic() + _STALL_S
+            elif time.monotonic() > deadline:
+                raise self._failure(f"timed out after {done} jobs waiting until {what}")
+            time.sleep(_POLL_S)
+
+    def _failure(self, text: str) -> RaftnetError:
+        lines = Path(self._log.name).read_text(errors="replace").strip().splitlines()
+        return RaftnetError(f"{self._kind}: {text}: {lines[-1] if lines else 'no output'}")
+
+
+class _Run(Run):
+    """Workers drain a queue."""
+
+    @property
+    def _jobs(self) -> int:
+        return _jobs(self._kind, self._arguments)
 
     def with_raftnet(self) -> Figures:
         """Measure the checkout's workers on its nodes."""
@@ -121,33 +169,15 @@ class _Run:
         return figures
 
     def with_peer(self) -> Figures:
-        """Measure another task queue, on a Redis server that syncs before each reply."""
-        (port,) = free_ports(1)
-        redis = self._start(["redis-server", "--bind", HOST, "--port", str(port), "--dir",
-                             str(self._folder), "--appendonly", "yes", "--appendfsync", "always"])
-        wait_until(lambda: redis.poll() is not None or port_is_taken(f"{HOST}:{port}"), _STALL_S,
-                   "redis-server accepts connections")
-        if redis.returncode is not None:
-            raise self._failure("redis-server exited")
-        self._settings["redis"] = f"redis://{HOST}:{port}"
+        """Measure another task queue."""
+        self._settings["redis"], pid = self._redis()
         self._fill("fill")
-        return self._drain([redis.pid])
+        return self._drain([pid])
 
     def _fill(self, function: str) -> None:
         filling = _call(f"{function}({self._jobs}, {self._arguments.payload})")
         if self._start([sys.executable, *filling]).wait():
             raise self._failure("the jobs could not be enqueued")
-
-    def _start(self, command: list[str]) -> subprocess.Popen:
-        environment = own_environment() | {
-            benchjobs.VARIABLE: json.dumps(self._settings), "C_FORCE_ROOT": "1",    # for Celery
-            "PYTHONPATH": os.pathsep.join([self._checkout, os.path.dirname(benchjobs.__file__)])}
-        process = subprocess.Popen(
-            command, cwd=self._folder, env=environment, stdin=subprocess.DEVNULL, stdout=self._log,
-            stderr=self._log, start_new_session=True,
-            preexec_fn=die_with_parent)     # noqa: PLW1509  # it only calls prctl
-        self._stack.callback(_end, process)
-        return process
 
     def _drain(self, servers: list[int]) -> Figures:
         kind, processes = KINDS[self._kind], self._arguments.clients
@@ -167,9 +197,6 @@ class _Run:
                 "worker_cpu_us_per_job": round(workers_s / jobs * 1e6),
                 "node_cpu_us_per_job": round(servers_s / jobs * 1e6)}
 
-    def _done(self) -> int:
-        return os.fstat(self._tally.fileno()).st_size // NUMBER_BYTES
-
     def _sample(self, share: float, servers: list[int]) -> tuple[float, float, float, float]:
         """Wait for this share of the jobs. Return the number of finished jobs, the time, and the
         CPU times of the workers and of the servers."""
@@ -177,24 +204,9 @@ class _Run:
         return (self._done(), time.monotonic(), total_cpu_s(each.pid for each in self._workers),
                 total_cpu_s(servers))
 
-    def _wait(self, condition: Callable[[], bool], what: str) -> None:
-        """Wait for the condition, as long as the workers run and finish jobs."""
-        done, deadline = -1, 0.0
-        while not condition():
-            if any(worker.poll() is not None for worker in self._workers):
-                raise self._failure("a worker exited")
-            if done != self._done():
-                done, deadline = self._done(), time.monotonic() + _STALL_S
-            elif time.monotonic() > deadline:
-                raise self._failure(f"timed out after {done} jobs waiting until {what}")
-            time.sleep(_POLL_S)
 
-    def _failure(self, text: str) -> RaftnetError:
-        lines = Path(self._log.name).read_text(errors="replace").strip().splitlines()
-        return RaftnetError(f"{self._kind}: {text}: {lines[-1] if lines else 'no output'}")
-
-
-def _check_installed(peer: str) -> None:
+def check_installed(peer: str) -> None:
+    """Raise RaftnetError unless this task queue and Redis are installed."""
     if not all(map(importlib.util.find_spec, (peer, "redis"))):
         raise RaftnetError(f"--kinds {peer} needs Python packages: run "
                            f"`pip install '{peer}[redis]'`")
@@ -212,6 +224,6 @@ def measure_workers(arguments: argparse.Namespace) -> Iterator[dict]:
 
     for kind in arguments.kinds:
         if kind in PEERS:
-            _check_installed(kind)
+            check_installed(kind)
     for line in alternate(measure, arguments, PEERS, TASKS):
         yield line | {"processes": arguments.clients, "jobs": _jobs(line["kind"], arguments)}
