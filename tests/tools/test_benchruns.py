@@ -229,6 +229,7 @@ class RunsTest(unittest.TestCase):
                 self.assertGreater(lines[kind][name], 0, (kind, name))
 
     def test_tasks_steps_and_fan_out(self):
+        self.enterContext(forks.none())
         lines = self.lines("--work tasks --kinds empty:auto,steps,fan-out --scale 0.01")
         self.assertEqual([line["calls"] for line in lines], [40, 10, 10])
         self.assertGreater(min(line["calls_per_s"] for line in lines), 0)

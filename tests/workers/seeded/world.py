@@ -37,7 +37,7 @@ class World:
         self.core = PoolCore(Settings(
             self.queues, chance.randint(1, 3), chance.choice([1, 1, 4]), chance.choice([1, 1, 6]),
             LEASE_S, chance.choice([None, 2.0]), chance.random() < 0.5, GRACE_S), self._network)
-        if seed % 4 == 0:       # these seeds also have longer backlogs of mostly quick jobs
+        if seed % 4 == 2:       # these seeds also have longer backlogs of mostly quick jobs
             self.core.settings.adapts, self.core.settings.prefetch = True, 1
             self.durations_s += [0.001] * 40
         self._broker = Broker(self.core, self._network, self.checks, lambda: self.clock.now)
