@@ -18,6 +18,7 @@ from raftnet.client.calls import cluster, execute, keys, leases, queues, schedul
 from raftnet.client.calls.schedules import Schedule
 from raftnet.client.core.endpoint import Endpoint, SecretFiles, endpoint_of
 from raftnet.client.core.nodes import Nodes
+from raftnet.client.core.originals import keep_originals
 from raftnet.client.core.resume import Resume
 from raftnet.client.keymapping import KeyMapping
 from raftnet.client.locks import Leadership, Lock
@@ -44,6 +45,7 @@ def _say_nothing(text: str) -> None:
     """For whoever wants no texts."""
 
 
+@keep_originals
 class Client(Runner):
     """A client of one cluster, and a context manager:
 

@@ -13,6 +13,7 @@ from raftnet.client.calls import (cancelling, dequeues, enqueues, jobs, leases, 
 from raftnet.client.calls import messages as by_id
 from raftnet.client.calls.queues import Moved
 from raftnet.client.consumer import Consumer
+from raftnet.client.core.originals import keep_originals
 from raftnet.client.values.checks import queue_name
 from raftnet.client.values.messages import Enqueued, IdOutcomes, Message, MessagePage, QueueSize
 from raftnet.client.values.options import Delay, Tag
@@ -28,6 +29,7 @@ from raftnet.wire.queueresults import Inspected, LeaseUnderWay
 _SHOWN_MAX = MachineConfig().shown_count_max
 
 
+@keep_originals
 class Queue:
     """A named queue of messages (bytes, at most 1 MiB each; str is sent as UTF-8).
 

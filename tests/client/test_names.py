@@ -14,7 +14,7 @@ import unittest
 import raftnet.client
 from raftnet import errors
 from raftnet.client import Client, Queue
-from tools.processes import ROOT
+from tools.processes import ROOT, LocalCluster
 
 # Those that a caller never names: a plain function is passed.
 _PLAIN = {raftnet.client.client.Progress}
@@ -120,6 +120,18 @@ class Names(unittest.TestCase):
                    "from raftnet import Client; print(Client.__name__, 'asyncio' in sys.modules)")
         printed = subprocess.check_output([sys.executable, "-c", program], cwd=ROOT, text=True)
         self.assertEqual(printed, "raftnet\nFalse\nClient False\n")
+
+    def test_the_async_client_can_be_loaded_while_blocking_methods_are_patched(self):
+        program = ("import asyncio, sys, raftnet; from unittest.mock import Mock\n"
+                   "raftnet.Client.kv_get = raftnet.Queue.submit = raftnet.Job.state = Mock()\n"
+                   "async def main():\n"
+                   "    async with raftnet.AsyncClient(sys.argv[1], 60) as client:\n"
+                   "        job = await client.queue().submit('a')\n"
+                   "        print(await job.state(), await client.kv_get('a'))\n"
+                   "asyncio.run(main())")
+        cluster = self.enterContext(LocalCluster(1)).start()
+        self.assertEqual(subprocess.check_output(
+            [sys.executable, "-c", program, *cluster.addresses], cwd=ROOT), b"pending None\n")
 
     def test_all_is_there(self):
         self.assertEqual(raftnet.client.__all__, sorted(raftnet.client.__all__))

@@ -13,12 +13,15 @@ from raftnet.client.aio.watching import AsyncWatching
 from raftnet.client.client import Client
 from raftnet.client.core.endpoint import Endpoint, SecretFiles, endpoint_of
 from raftnet.client.core.nodes import NO_SERVER, Nodes
+from raftnet.client.core.originals import originals_of
 from raftnet.client.core.resume import Resume
 from raftnet.client.values.receipts import AsyncLeasedMessage
 from raftnet.client.values.times import Time
 from raftnet.client.watching import named
 from raftnet.errors import MalformedError
 from raftnet.wire.requests import MemberStatus
+
+_Client = originals_of(Client)
 
 
 class AsyncClient(AsyncRunner):
@@ -102,25 +105,25 @@ class AsyncClient(AsyncRunner):
         """The queue of that name (1 to 255 bytes); it exists while it holds messages."""
         return AsyncQueue(self, name)
 
-    queues = awaited(Client.queues)
-    queues_page = awaited(Client.queues_page)
-    subscriptions = awaited(Client.subscriptions)
-    schedules = awaited(Client.schedules)
-    execute = awaited(Client.execute)
+    queues = awaited(_Client.queues)
+    queues_page = awaited(_Client.queues_page)
+    subscriptions = awaited(_Client.subscriptions)
+    schedules = awaited(_Client.schedules)
+    execute = awaited(_Client.execute)
 
-    ack = awaited(Client.ack)
-    nack = awaited(Client.nack)
-    reject = awaited(Client.reject)
-    release = awaited(Client.release)
-    extend = awaited(Client.extend)
+    ack = awaited(_Client.ack)
+    nack = awaited(_Client.nack)
+    reject = awaited(_Client.reject)
+    release = awaited(_Client.release)
+    extend = awaited(_Client.extend)
 
-    kv_get = awaited(Client.kv_get)
-    kv_put = awaited(Client.kv_put)
-    kv_cas = awaited(Client.kv_cas)
-    kv_delete = awaited(Client.kv_delete)
-    kv_list = iterated(Client.kv_list)
-    kv_page = awaited(Client.kv_page)
-    kv_time_left_ms = awaited(Client.kv_time_left_ms)
+    kv_get = awaited(_Client.kv_get)
+    kv_put = awaited(_Client.kv_put)
+    kv_cas = awaited(_Client.kv_cas)
+    kv_delete = awaited(_Client.kv_delete)
+    kv_list = iterated(_Client.kv_list)
+    kv_page = awaited(_Client.kv_page)
+    kv_time_left_ms = awaited(_Client.kv_time_left_ms)
 
     def watch(self, key: str | bytes | None = None, *, prefix: str | bytes | None = None,
               queue: str | None = None, from_index: int = 0, local: str | None = None,
@@ -172,24 +175,24 @@ class AsyncClient(AsyncRunner):
 
     # --- the cluster
 
-    log = iterated(Client.log)
-    status = awaited(Client.status)
-    leader_status = awaited(Client.leader_status)
-    statistics = awaited(Client.statistics)
+    log = iterated(_Client.log)
+    status = awaited(_Client.status)
+    leader_status = awaited(_Client.leader_status)
+    statistics = awaited(_Client.statistics)
 
     async def members(self) -> list[MemberStatus]:
         """All members as the leader sees them."""
         return (await self.leader_status()).members
 
-    rights = awaited(Client.rights)
-    tokens = awaited(Client.tokens)
-    create_token = awaited(Client.create_token)
-    token_url = awaited(Client.token_url)
-    revoke_token = awaited(Client.revoke_token)
+    rights = awaited(_Client.rights)
+    tokens = awaited(_Client.tokens)
+    create_token = awaited(_Client.create_token)
+    token_url = awaited(_Client.token_url)
+    revoke_token = awaited(_Client.revoke_token)
 
-    add = in_thread(Client.add)
-    remove = in_thread(Client.remove)
-    transfer = in_thread(Client.transfer)
-    set_members = in_thread(Client.set_members)
-    snapshot = in_thread(Client.snapshot)
-    backup = in_thread(Client.backup)
+    add = in_thread(_Client.add)
+    remove = in_thread(_Client.remove)
+    transfer = in_thread(_Client.transfer)
+    set_members = in_thread(_Client.set_members)
+    snapshot = in_thread(_Client.snapshot)
+    backup = in_thread(_Client.backup)

@@ -11,6 +11,7 @@ from raftnet.client.aio.stream import AsyncStream, MessagesAndNone
 from raftnet.client.calls import enqueues
 from raftnet.client.calls.messages import ListingOptions
 from raftnet.client.calls.state import CallerState
+from raftnet.client.core.originals import originals_of
 from raftnet.client.queue import Queue
 from raftnet.client.values import payloads
 from raftnet.client.values.checks import queue_name
@@ -22,6 +23,7 @@ from raftnet.errors import RefusedError
 from raftnet.wire.queueresults import Inspected
 
 Messages = Iterable[str | bytes] | AsyncIterable[str | bytes]
+_Queue = originals_of(Queue)
 
 
 class AsyncQueue:
@@ -58,10 +60,10 @@ class AsyncQueue:
 
     # --- enqueueing
 
-    enqueue = awaited(Queue.enqueue)
-    enqueue_batch = awaited(Queue.enqueue_batch)
-    enqueue_command = Queue.enqueue_command
-    submit = awaited(Queue.submit, AsyncJob)
+    enqueue = awaited(_Queue.enqueue)
+    enqueue_batch = awaited(_Queue.enqueue_batch)
+    enqueue_command = _Queue.enqueue_command
+    submit = awaited(_Queue.submit, AsyncJob)
 
     def job(self, id: int) -> AsyncJob:
         """Return the job with this message id. This sends no request."""
@@ -88,10 +90,10 @@ class AsyncQueue:
 
     # --- dequeueing
 
-    dequeue_many = awaited(Queue.dequeue_many)
-    dequeue_pieces = iterated(Queue.dequeue_pieces)
-    lease = awaited(Queue.lease, list[AsyncLeasedMessage])
-    lease_pieces = iterated(Queue.lease_pieces, list[AsyncLeasedMessage])
+    dequeue_many = awaited(_Queue.dequeue_many)
+    dequeue_pieces = iterated(_Queue.dequeue_pieces)
+    lease = awaited(_Queue.lease, list[AsyncLeasedMessage])
+    lease_pieces = iterated(_Queue.lease_pieces, list[AsyncLeasedMessage])
 
     # --- consumer loops
 
@@ -131,11 +133,11 @@ class AsyncQueue:
 
     # --- inspecting
 
-    peek = awaited(Queue.peek)
-    size = awaited(Queue.size)
-    describe = awaited(Queue.describe)
-    leases = awaited(Queue.leases)
-    waiters = awaited(Queue.waiters)
+    peek = awaited(_Queue.peek)
+    size = awaited(_Queue.size)
+    describe = awaited(_Queue.describe)
+    leases = awaited(_Queue.leases)
+    waiters = awaited(_Queue.waiters)
 
     if TYPE_CHECKING:           # `awaited` would keep only the first overload
         @overload
@@ -157,20 +159,20 @@ class AsyncQueue:
 
         async def inspect(self, *arguments: Any, **options: Any) -> Any: ...
     else:
-        dequeue, inspect = awaited(Queue.dequeue), awaited(Queue.inspect)
+        dequeue, inspect = awaited(_Queue.dequeue), awaited(Queue.inspect)
 
     # --- managing the queue
 
-    cancel = awaited(Queue.cancel)
-    promote = awaited(Queue.promote)
-    configure = awaited(Queue.configure)
-    pause = awaited(Queue.pause)
-    unpause = awaited(Queue.unpause)
-    delete = awaited(Queue.delete)
-    purge = awaited(Queue.purge)
-    redrive = awaited(Queue.redrive)
-    subscribe = awaited(Queue.subscribe)
-    unsubscribe = awaited(Queue.unsubscribe)
-    schedule = awaited(Queue.schedule)
-    unschedule = awaited(Queue.unschedule)
-    run_schedule = awaited(Queue.run_schedule)
+    cancel = awaited(_Queue.cancel)
+    promote = awaited(_Queue.promote)
+    configure = awaited(_Queue.configure)
+    pause = awaited(_Queue.pause)
+    unpause = awaited(_Queue.unpause)
+    delete = awaited(_Queue.delete)
+    purge = awaited(_Queue.purge)
+    redrive = awaited(_Queue.redrive)
+    subscribe = awaited(_Queue.subscribe)
+    unsubscribe = awaited(_Queue.unsubscribe)
+    schedule = awaited(_Queue.schedule)
+    unschedule = awaited(_Queue.unschedule)
+    run_schedule = awaited(_Queue.run_schedule)

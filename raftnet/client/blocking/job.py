@@ -4,10 +4,12 @@ import os
 from typing import Any
 
 from raftnet.client.calls.jobs import JobBase
+from raftnet.client.core.originals import keep_originals
 from raftnet.client.values.results import JobOutcome, JobProgress, ParseFloat
 from raftnet.client.values.times import Time
 
 
+@keep_originals
 class Job(JobBase):
     """A message whose result is stored, from Queue.submit or Queue.job. `id` is the message's id.
 
