@@ -2,6 +2,7 @@
 
 import contextlib
 import functools
+import importlib
 import inspect
 import sys
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
@@ -23,7 +24,6 @@ from raftnet.client.values.checks import queue_name
 from raftnet.client.values.times import Time
 from raftnet.client.workers.application import Application
 from raftnet.client.workers.attempts import DEFAULT_POLICY, Policy
-from raftnet.client.workers.loops import in_thread
 from raftnet.tasks import builtin, discovery, sending, surroundings
 from raftnet.tasks.calls import (
     TIME_LIMIT,
@@ -50,6 +50,8 @@ if TYPE_CHECKING:
 Parameters = ParamSpec("Parameters")
 Result = TypeVar("Result")
 _KEEP_S = 3600
+# Slow to load, and a program that only enqueues does not need them.
+_FOR_ASYNCIO = "raftnet.client.aio.client", "raftnet.client.workers.loops", "raftnet.tasks.loops"
 _LIMIT_S_MAX = 1e9
 
 
@@ -271,6 +273,8 @@ class App(Application):
         surroundings.note_aborted(RunningJob(task, id, queue, attempt), reason)
 
     def attach(self, client: Client) -> None:
+        for module in _FOR_ASYNCIO:     # now, because a job may use up the file descriptors
+            importlib.import_module(module)
         self._given = Connection(lambda: client)
 
     def deploy(self) -> None:
@@ -301,6 +305,7 @@ class App(Application):
         return run.call_async() if run.task.is_async else run.call(self.event_loop)
 
     async def run_async(self, message: LeasedMessage) -> object:
+        from raftnet.client.workers.loops import in_thread
         run = self._run_of(message)
         return await (run.call_async() if run.task.is_async
                       else in_thread(run.call, self.event_loop))

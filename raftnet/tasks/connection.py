@@ -1,16 +1,20 @@
 """Connection: the clients and the clock of an app. testing.py replaces all of them."""
 
-import asyncio
 import atexit
 import functools
 import time
 import weakref
 from collections.abc import AsyncGenerator, Callable
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
-from raftnet.client import AsyncClient, Client
+from raftnet.client import Client
 from raftnet.client.core.logs import warn
 from raftnet.client.workers.reporting import Report, Reporter
+
+if TYPE_CHECKING:
+    import asyncio
+
+    from raftnet.client import AsyncClient
 
 Result = TypeVar("Result")
 _clients = weakref.WeakSet[Client]()
@@ -70,8 +74,10 @@ class Connection:
 
     async def awaited(self, request: Callable[[Client], Result]) -> Result:
         """Send a request with this event loop's AsyncClient, which has the methods of Client."""
+        import asyncio  # slow to load
         loop = asyncio.get_running_loop()
         if loop not in self._by_loop:
+            from raftnet.client import AsyncClient
             for old in [old for old in list(self._by_loop) if old.is_closed()]:
                 self._by_loop.pop(old, None)
             client = AsyncClient(self.client.store_endpoint, self.client.timeout_s)
@@ -81,7 +87,7 @@ class Connection:
         return await send(self._by_loop[loop][0])
 
 
-async def _closing(client: AsyncClient) -> AsyncGenerator[None, None]:
+async def _closing(client: "AsyncClient") -> AsyncGenerator[None, None]:
     """Close the client when its loop shuts down, which closes all asynchronous generators."""
     async with client:
         yield

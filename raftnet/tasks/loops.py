@@ -18,8 +18,9 @@ class Loops:
     """An async task has one loop. A plain task may start loops itself, as with `asyncio.run`.
     `thread` is the id of the thread that has called such a task."""
 
-    def __init__(self, progress: Progress, inbox: Inbox, connection: Connection) -> None:
-        self.thread: int | None = None
+    def __init__(self, progress: Progress, inbox: Inbox, connection: Connection,
+                 thread: int | None) -> None:
+        self.thread = thread
         self._progress, self._inbox, self._connection = progress, inbox, connection
         self._branches: dict[asyncio.AbstractEventLoop, Branches] = {}
         self._schedulers: dict[asyncio.AbstractEventLoop, Scheduler] = {}

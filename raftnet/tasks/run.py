@@ -2,9 +2,10 @@
 
 A job without steps or follow-ups leaves its message to the pool, which acknowledges many at once.
 Any other job settles its message itself, in one transaction with all that depends on it.
+
+Producers import this module too, so asyncio, which is slow to load, is imported where it is used.
 """
 
-import asyncio
 import contextlib
 import contextvars
 import inspect
@@ -17,7 +18,6 @@ from collections.abc import (
     Iterator,
     Mapping,
 )
-from concurrent import futures
 from dataclasses import dataclass
 from types import CoroutineType
 from typing import TYPE_CHECKING, Any, ClassVar, NoReturn, Protocol
@@ -60,13 +60,15 @@ from raftnet.tasks.connection import Connection
 from raftnet.tasks.events import Inbox
 from raftnet.tasks.headers import Source
 from raftnet.tasks.hooks import Hook, Hooks
-from raftnet.tasks.loops import Loops
 from raftnet.tasks.progress import Pending, Progress, enclosing
 from raftnet.tasks.runningjob import RunningJob
 from raftnet.tasks.signatures import Signature
 
 if TYPE_CHECKING:
+    from asyncio import AbstractEventLoop
+
     from raftnet.tasks.integrations.commits import Commits
+    from raftnet.tasks.loops import Loops
 
 
 @dataclass(frozen=True)
@@ -112,7 +114,8 @@ class Run:
         self.known = known      # the app's tasks, by name
         self.store = Checkpoints(message, connection.now)
         self.progress, self.inbox = Progress(self.store), Inbox(self.store)
-        self.loops = Loops(self.progress, self.inbox, connection)
+        self._loops: list[Loops] = []
+        self._thread: int | None = None
         self.follow_ups: list[Operation] = []
         self.with_ack: list[Operation] = []
         self.reported = b""     # the newest value of `report`
@@ -132,6 +135,13 @@ class Run:
                 notes.unpack(body[notes.FIELD]) if notes.FIELD in body else None)
         except Exception as error:  # noqa: BLE001  # raised inside the hooks
             self._args, self._kwargs, self._fault = body["args"], body["kwargs"], fault or error
+
+    @property
+    def loops(self) -> "Loops":
+        if not self._loops:     # a list, so that threads that get here together use the same one
+            from raftnet.tasks.loops import Loops
+            self._loops.append(Loops(self.progress, self.inbox, self.connection, self._thread))
+        return self._loops[0]
 
     @property
     def headers(self) -> dict[str, str]:
@@ -186,13 +196,13 @@ class Run:
         if (ending := ending_of(Cause.LOST, None, self.task.policy, used)).verb == "reject":
             raise Reject(ending.reason)
 
-    def call(self, event_loop: Callable[[], asyncio.AbstractEventLoop] | None = None) -> object:
+    def call(self, event_loop: Callable[[], "AbstractEventLoop"] | None = None) -> object:
         """Run a plain task. Returns the result if the pool has to acknowledge the message."""
         if self._has_conditions and self._is_skipped():
             return None
         value, hooks, token = None, self._hooks, active.set(self)
         self.in_process.add(self)
-        self.loops.thread = threading.get_ident()
+        self._thread = threading.get_ident()
         try:
             with self._integrated():
                 if self.message.deliveries > 1:
@@ -216,6 +226,7 @@ class Run:
 
     async def call_async(self) -> object:
         """Run an async task in the same way. Requests are sent from threads."""
+        import asyncio
         if self._has_conditions and await asyncio.to_thread(self._is_skipped):
             return None
         value, hooks, token = None, self._hooks, active.set(self)
@@ -313,6 +324,8 @@ class Run:
             raise RuntimeError("a task with steps or follow-ups called sys.exit(): return instead"
                                ) from error
         if self.progress.waits or self.store.failure:
+            import asyncio
+            from concurrent import futures
             # Leaving may cancel branches. If a TaskGroup raises it together with a failure, the
             # task's handlers have not seen that failure, so it is left to the next run.
             if isinstance(error, Leaving | asyncio.CancelledError | futures.CancelledError):
@@ -406,8 +419,9 @@ def is_async(function: Any) -> bool:
 
 
 def _complete(coroutine: Coroutine[Any, Any, object],
-              loop: asyncio.AbstractEventLoop | None) -> object:
+              loop: "AbstractEventLoop | None") -> object:
     """Run a coroutine on the worker's loop, which may be running in another thread."""
+    import asyncio
     if loop is None:
         with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
             return runner.run(coroutine)

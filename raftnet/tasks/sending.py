@@ -1,6 +1,5 @@
 """Enqueues calls with their headers: at once, as unique calls, or at a database's commit."""
 
-import asyncio
 import functools
 import sys
 from collections.abc import Callable
@@ -36,6 +35,7 @@ def send(app: Connected, calls: list[Call[Any]], is_single: bool = False) -> lis
 
 async def asend(app: Connected, calls: list[Call[Any]], is_single: bool = False) -> list[int]:
     """`send` for asyncio."""
+    import asyncio  # slow to load
     connection, calls = app.connection, with_headers(calls, app.headers)
     if app.on_commit and "django.db" in sys.modules:
         from raftnet.tasks.integrations.transactions import in_database_thread

@@ -53,7 +53,8 @@ class DeclaringTest(AppCase):
     def test_importing_raftnet_loads_nothing_until_app_is_used(self):
         program = ("import sys, raftnet; print([m for m in sys.modules if 'raftnet.' in m]); "
                    "from raftnet import App; App('a', 'not an address').task(print); "
-                   "print([m for m in sys.modules if 'machine' in m.split('.') or 'django' in m])")
+                   "print([m for m in sys.modules if 'machine' in m.split('.') or 'django' in m "
+                   "or 'asyncio' in m])")
         self.assertEqual(subprocess.check_output([sys.executable, "-c", program], cwd=ROOT),
                          b"[]\n[]\n")
         self.assertIs(raftnet.App, App)
