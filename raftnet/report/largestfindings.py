@@ -95,10 +95,12 @@ def _message_bytes(told: Statistics) -> int:
 
 def _of_keys(told: Statistics, table: str) -> Iterator[Finding]:
     (key_kind, subject, advice), rows = _KEYS[table], told.rows(table)
-    total = rows.pop(b"").get("memory_bytes") or 0
-    named = ", ".join(f"{shown_name(name)} ({readable_size(row.get('memory_bytes') or 0)}, "
-                      f"{counted(row.get('keys') or 0, 'key')})" for name, row in rows.items())
-    first = next(iter(rows), b"\0").decode(errors="surrogateescape")
+    sizes = {name: row.get("memory_bytes") or 0 for name, row in rows.items()}
+    total = sizes.pop(b"")
+    named = ", ".join(
+        f"{shown_name(name)} ({readable_size(size)}, {counted(rows[name].get('keys') or 0, 'key')})"
+        for name, size in sizes.items() if size >= _SHARE_OF_DATA * max(sizes.values()))
+    first = next(iter(sizes), b"\0").decode(errors="surrogateescape")
     word = "PREFIX" if "\0" in first else "-- " * first.startswith("-") + shell_word(first)
     yield Finding(key_kind, f"{subject} use about {readable_size(total)} of memory; the largest "
                   f"prefixes: {named}", advice.replace("{}", word), wrong=False)

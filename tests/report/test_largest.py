@@ -230,6 +230,11 @@ class KeysTest(WhyCase):
         self.send(b"q", 900, keep_ms=1)
         self.assertEqual(list(self.largest()), ["queues"])
 
+    def test_a_small_prefix_is_not_offered_for_deletion(self) -> None:
+        self.put(b"cache/", 100, bytes(1_000))
+        self.put(b"settings/", 3, b"")
+        self.assertRegex(self.largest()["keys"].text, r"prefixes: cache/ \(\S+ 100 keys\)$")
+
     def test_ids_are_not_blamed_on_messages(self) -> None:
         self.send(b"q", 15, dedup_ids=[b"%d" % n for n in range(15)])
         self.execute(commands.encode_dequeue(b"q", 14))
