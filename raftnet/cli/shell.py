@@ -18,6 +18,7 @@ from raftnet.cli.editing.notation import split_line, without_execute
 from raftnet.cli.exitstatus import DONE
 from raftnet.cli.output import Output
 from raftnet.cli.terminal.text import one_line
+from raftnet.client.blocking.threads import start_thread
 from raftnet.client.client import Client
 from raftnet.client.core.endpoint import endpoint_of
 from raftnet.errors import RaftnetError, RefusedError
@@ -65,7 +66,7 @@ class Prompt(cmd.Cmd):
         self._load_history()
         # the servers may be gone when their cluster is asked for first
         learning = threading.Thread(target=self._learn_members, name="members", daemon=True)
-        learning.start()
+        start_thread(learning)
         self._names = completion.Names(self._client.endpoint)
         intro = None
         try:

@@ -56,6 +56,7 @@ class Consumer:
         keeper, steps = _LeaseKeeper(self._client, loop), loop.steps(acks)
         limit_s = END_S                     # after Ctrl-C, or if the loop has just waited in vain
         try:
+            keeper.start()
             request: Any = next(steps)
             while True:
                 if type(request) is Items:
@@ -81,8 +82,10 @@ class Consumer:
         finally:
             try:
                 acks.finish(limit_s)
-            finally:
                 keeper.leave()
+            except BaseException:           # Ctrl-C may have interrupted `leave` itself
+                keeper.leave()
+                raise
 
 
 class _LeaseKeeper:
@@ -96,6 +99,10 @@ class _LeaseKeeper:
         self._forks = forks.count
         self._has_left = False
         self._thread = RepeatingThread(self._extend, loop.extend_every_s, "raftnet leases")
+
+    def start(self) -> None:
+        """Start the thread. Call `leave` even if this is interrupted."""
+        self._thread.start()
 
     def leave(self) -> None:
         """Give back what the loop still holds, and end once the program has settled the rest."""

@@ -9,6 +9,7 @@ from typing import Any, Self
 
 from raftnet.client.blocking.repeating import RepeatingThread
 from raftnet.client.blocking.stopping import END_S
+from raftnet.client.blocking.threads import start_thread
 from raftnet.client.calls.locks import LockClaim
 from raftnet.client.core import forks
 from raftnet.client.core.clocks import clock
@@ -45,13 +46,18 @@ class Lock(LockState):
         self._note_acquired(claim)
         self._renewing = RepeatingThread(lambda: self._renew(claim), self._renew_every_s,
                                          "raftnet lock")
+        try:
+            self._renewing.start()
+        except BaseException:
+            self.release()
+            raise
         return True
 
     def release(self) -> None:
         """Let others have it. Where nobody answers, they get it when its time is over."""
-        renewing, self._renewing = self._renewing, None
-        if renewing is not None and self._forks == forks.count:
-            renewing.end()
+        if (renewing := self._renewing) is not None and self._forks == forks.count:
+            renewing.end()              # first, so that an interrupted release can be repeated
+            self._renewing = None
             with contextlib.suppress(RaftnetError):
                 self._client._perform_within(self._claim.release(), END_S)
 
@@ -61,8 +67,12 @@ class Lock(LockState):
         return self
 
     def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
-        held = self.held or self._forks != forks.count
-        self.release()
+        try:
+            held = self.held or self._forks != forks.count
+            self.release()
+        except BaseException:           # after Ctrl-C the lock must not be renewed for ever
+            self.release()
+            raise
         if not held and error is None:
             self._report_loss()
 
@@ -131,7 +141,7 @@ class CommandLock(Lock):
     def acquire(self) -> bool:
         """Wait for the lock. Returns False if `wait_s` is over first."""
         if acquired := super().acquire():
-            threading.Thread(target=self._watch_key, name="raftnet lock", daemon=True).start()
+            start_thread(threading.Thread(target=self._watch_key, name="raftnet lock", daemon=True))
         return acquired
 
     def _take(self, claim: LockClaim, end: float) -> bool:

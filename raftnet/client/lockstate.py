@@ -81,7 +81,8 @@ class LockState:
     def _note_acquired(self, claim: LockClaim) -> None:
         self._claim, self.number, self._forks = claim, claim.number, forks.count
         self._refusal = ""
-        self.lost.clear()
+        if self.lost.is_set():              # an interrupted `clear` can leave the event locked
+            self.lost.clear()
 
     def _timeout_error(self) -> LockError:
         return LockError(f"timed out after {self._wait_s:g} s waiting for the lock {self._name}, "

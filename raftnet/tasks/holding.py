@@ -15,6 +15,7 @@ import time
 from typing import Any
 
 from raftnet.client import NoAnswerError, RaftnetError, RefusedError, Status
+from raftnet.client.blocking.threads import start_thread
 from raftnet.client.core.logs import NAME, warn
 from raftnet.client.values.checks import bounded_milliseconds
 from raftnet.config import MachineConfig
@@ -107,14 +108,14 @@ class _Late:
     def add(self, held: Held) -> None:
         with self._lock:
             if held.route not in self._waiting:
-                threading.Thread(target=self._repeat, args=[held.route], daemon=True).start()
+                start_thread(threading.Thread(target=self._repeat, args=[held.route], daemon=True))
             self._waiting.setdefault(held.route, {})[held] = None
 
     def _repeat(self, route: _Route) -> None:
         while True:
             with self._lock:
-                if not (waiting := list(self._waiting[route])):
-                    del self._waiting[route]
+                if not (waiting := list(self._waiting.get(route, ()))):
+                    self._waiting.pop(route, None)      # missing if `add` was interrupted
                     return
             for held in waiting:
                 held.error = held.release()

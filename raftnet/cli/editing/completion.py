@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
 from raftnet.cli.editing.typedline import TypedLine
+from raftnet.client.blocking.threads import start_thread
 from raftnet.client.client import Client
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.errors import RaftnetError, RefusedError
@@ -85,7 +86,7 @@ class Names:
                 found.extend(question())
 
         thread = threading.Thread(target=ask, name="completion", daemon=True)
-        thread.start()
+        start_thread(thread)
         thread.join(LIMIT_S)
         return list(found)
 

@@ -15,6 +15,7 @@ import sys
 import threading
 from collections.abc import Callable, Iterator
 
+from raftnet.client.blocking.threads import start_thread
 from raftnet.config import WireConfig
 from raftnet.errors import ErrorCode, MalformedError, RefusedError
 from raftnet.input.plaintext import clean_blocks
@@ -119,7 +120,7 @@ def _pieces_of_thread(descriptor: int) -> Iterator[bytes | None]:
                 return
             pieces.put(data)
 
-    threading.Thread(target=read, name="stdin", daemon=True).start()
+    start_thread(threading.Thread(target=read, name="stdin", daemon=True))
     piece = None
     while piece != b"":
         if pieces.empty():

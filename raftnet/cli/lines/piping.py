@@ -10,6 +10,7 @@ import threading
 
 from raftnet.cli.output import Output
 from raftnet.client.blocking.connection import READ_BYTES, open_socket
+from raftnet.client.blocking.threads import start_thread
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.networkerrors import describe_os_error
 from raftnet.errors import FrameError, MalformedError, NoAnswerError, RaftnetError
@@ -35,7 +36,7 @@ class Pipe:
         of `output`."""
         with self._socket:
             self._socket.setblocking(True)
-            threading.Thread(target=self._send, name="pipe", daemon=True).start()
+            start_thread(threading.Thread(target=self._send, name="pipe", daemon=True))
             while data := self._receive():
                 if self._tls is not None:
                     with self._tls_lock:

@@ -85,7 +85,7 @@ class Holder:
             next(replies)
             send(self._channel, ([os.fsencode(word).decode("latin-1") for word in words],
                                  self._ttl_s, self._lock.expiry))
-            RepeatingThread(self._report, self._check_s, "raftnet watchdog")
+            RepeatingThread(self._report, self._check_s, "raftnet watchdog").start()
             pid = next(replies)
             return Outcome(*next(replies))
         Watchdog(pid, self._ttl_s, expiry=0).run()

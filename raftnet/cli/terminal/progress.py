@@ -13,6 +13,7 @@ from typing import Self, TextIO
 
 from raftnet import CLIENT_NAME
 from raftnet.cli.terminal.text import one_line
+from raftnet.client.blocking.threads import start_thread
 from raftnet.client.core.clocks import clock
 
 FIRST_S = 2.0               # delay before the first notice, and minimum time between two
@@ -40,7 +41,11 @@ class WaitingLine:
         self._thread = threading.Thread(target=self._run, name="waiting line", daemon=True)
 
     def __enter__(self) -> Self:
-        self._thread.start()
+        try:
+            start_thread(self._thread)
+        except BaseException:       # the shell continues after Ctrl-C
+            self._over.set()
+            raise
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -50,7 +50,7 @@ class BlockingAcks(AckPipeline):
             self._is_busy = self._has_posted = True
             self._is_written = False
             if self._thread is None:
-                self._thread = RepeatingThread(self._watch, WATCH_S, "raftnet acks")
+                self._start_thread()
             channel = self._channel()
             link, session = channel.link, channel.session
             self._submit(session)
@@ -189,7 +189,15 @@ class BlockingAcks(AckPipeline):
         finally:
             self._lock.release()
 
+    def _start_thread(self) -> None:
+        self._thread = thread = RepeatingThread(self._watch, WATCH_S, "raftnet acks")
+        try:
+            thread.start()
+        except BaseException:
+            self._end_thread()
+            raise
+
     def _end_thread(self) -> None:
-        thread, self._thread = self._thread, None
-        if thread is not None:
-            thread.end()
+        if (thread := self._thread) is not None:
+            thread.end()                    # if this is interrupted, `_watch` repeats it
+            self._thread = None

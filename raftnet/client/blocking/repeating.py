@@ -4,6 +4,8 @@ import contextlib
 import threading
 from collections.abc import Callable
 
+from raftnet.client.blocking.threads import start_thread
+
 
 class Wakeup:
     """A signal for one waiting thread. Unlike an Event it may be set from a signal handler, and
@@ -31,7 +33,11 @@ class RepeatingThread:
         self._work = work
         self._every_s = every_s
         self._over = Wakeup()
-        threading.Thread(target=self._run, name=name, daemon=True).start()
+        self._name = name
+
+    def start(self) -> None:
+        """Start the thread. Call `end` even if this is interrupted."""
+        start_thread(threading.Thread(target=self._run, name=self._name, daemon=True))
 
     def end(self) -> None:
         """Stop after the current call of `work`. Safe in a signal handler."""

@@ -1,12 +1,47 @@
-"""Runs a function for several shards at once, so that none of them waits for another."""
+"""Starts threads from code that a signal handler may interrupt, singly or one for each shard."""
 
+import _thread
 import threading
 from collections.abc import Callable, Sequence
 from typing import Any, TypeVar
 
+from raftnet.client.core.networkerrors import is_foreign
 from raftnet.errors import RaftnetError
 
 Item = TypeVar("Item")
+
+
+class NoThreadError(RuntimeError):
+    """A thread cannot be started: the interpreter is exiting, or has too many threads."""
+
+
+def start_thread(thread: threading.Thread) -> None:
+    """Start a thread, or raise NoThreadError. After any other exception it may still start.
+
+    Thread.start waits for an Event. An exception from a signal handler can leave that Event locked,
+    or be replaced by a RuntimeError. So a helper thread, which runs no handlers, makes the call.
+    """
+    errors: list[Exception] = []
+    done = threading.Lock()
+    done.acquire()
+
+    def start() -> None:
+        try:
+            thread.start()
+        except Exception as error:      # noqa: BLE001  # raised below
+            errors.append(error)
+        finally:
+            done.release()
+
+    try:
+        _thread.start_new_thread(start, ())
+    except RuntimeError as error:
+        if is_foreign(error):
+            raise
+        raise NoThreadError(error) from error
+    done.acquire()
+    if errors:
+        raise NoThreadError(errors[0]) from errors[0]
 
 
 def for_each(function: Callable[[Item], Any], items: Sequence[Item]) -> list[Any]:
@@ -23,9 +58,9 @@ def for_each(function: Callable[[Item], Any], items: Sequence[Item]) -> list[Any
     for place in range(len(items) - 1):
         thread = threading.Thread(target=run, args=(place,), name="raftnet shard", daemon=True)
         try:
-            thread.start()
+            start_thread(thread)
             threads.append(thread)
-        except RuntimeError:            # the interpreter is exiting, or has too many threads
+        except NoThreadError:
             run(place)
     try:
         results[-1] = function(items[-1])

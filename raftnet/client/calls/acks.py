@@ -127,12 +127,13 @@ class AckPipeline(abc.ABC):
         """Submit the new acknowledgements, and then the lease, whose reply is put in `replies`."""
         if self._registered is not self._owner:
             self._unregister()
-            self._owner.append(self._settle)
             self._registered = self._owner
+            self._owner.append(self._settle)
             self._client._pipelines.add(self)
         if messages := self._unsent[:]:         # another thread may add to the list
+            count = len(messages)   # a call between the next two lines could be interrupted
             self._sent[session.submit(_encode_ack(messages))] = messages
-            del self._unsent[:len(messages)]
+            del self._unsent[:count]
         if lease is not None and replies is not None:
             self._leases[session.submit(lease.command)] = replies
 

@@ -113,7 +113,8 @@ class _Leased(_Taken):
 
     def _enter(self) -> None:
         self._in_block = True           # first: the loop sets _auto_acked first, and reads this
-        self._warn_if_auto_acked("entered its `with` block")
+        if self._auto_acked:            # Ctrl-C in a call would leave the block open for ever
+            self._warn_if_auto_acked("entered its `with` block")
 
     def _needs_settling(self, error: BaseException | None) -> bool:
         """Return whether the end of its block has to settle it."""

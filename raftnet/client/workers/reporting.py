@@ -11,6 +11,7 @@ import time
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
+from raftnet.client.blocking.threads import NoThreadError, start_thread
 from raftnet.client.calls.retrying import may_heal
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.values.storedsteps import KEPT_S, JobKeys
@@ -61,15 +62,16 @@ class Reporter:
     def add(self, report: Report) -> None:
         if self._pid != os.getpid():        # a forked child has none of the threads
             self._reset()
-        with self._lock, contextlib.suppress(RuntimeError):     # no thread can be started
+        with self._lock, contextlib.suppress(NoThreadError):
             if (queue := report.message.queue) not in self._queues:
-                threading.Thread(target=self._run, args=(queue,), name=THREAD, daemon=False).start()
+                start_thread(threading.Thread(target=self._run, args=(queue,), name=THREAD,
+                                              daemon=False))
             self._queues.setdefault(queue, {})[report.message.id] = report
 
     def _run(self, queue: str) -> None:
         while True:
             with self._lock:
-                if not (reports := list(self._queues.pop(queue).values())):
+                if not (reports := list(self._queues.pop(queue, {}).values())):
                     return
                 self._queues[queue] = {}
             try:

@@ -8,6 +8,8 @@ from collections.abc import Callable, Sequence
 from typing import Any, Literal
 
 from raftnet.client.base import ClientBase
+from raftnet.client.blocking.repeating import Wakeup
+from raftnet.client.blocking.threads import start_thread
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.values.checks import (
     bounded_count,
@@ -72,7 +74,7 @@ class WorkerPool:
             client_for=client_for,
             tracebacks=bool(tracebacks))
         self._main = self._reload if reload else self._supervise
-        self._is_stopped = self._is_hurried = False
+        self._is_stopped = self._is_hurried = self._has_ended = False
         self._running: tuple[asyncio.AbstractEventLoop, Supervisor] | None = None
         self._error: BaseException | None = None
 
@@ -89,32 +91,38 @@ class WorkerPool:
         cannot load the function, if none can start for five minutes, and if the cluster refuses
         the pool for good."""
         # The event loop has its own thread, because the caller may be running one.
-        done = threading.Event()
+        done, self._has_ended = Wakeup(), False
         thread = threading.Thread(target=self._run, args=(describe_program(), done),
                                   name="raftnet pool", daemon=True)
         with Signals(self._on_signal):
-            thread.start()
             try:
-                _wait(done)
+                start_thread(thread)
+                self._wait(done)
             except BaseException:       # raised by the program's own signal handler
                 self.stop()
-                _wait(done)
+                if thread.ident is not None:        # if it starts later, it runs no job
+                    self._wait(done)
                 raise
         if self._error is not None:
             raise self._error
+
+    def _wait(self, done: Wakeup) -> None:
+        while not self._has_ended:
+            done.wait(_TICK_S)
 
     def _on_signal(self, number: int) -> None:
         self._is_hurried = self.signal != 0
         self.signal = self.signal or number
         self.stop()
 
-    def _run(self, program: Program, done: threading.Event) -> None:
+    def _run(self, program: Program, done: Wakeup) -> None:
         try:
             with contextlib.closing(PoolLog()) as log:
                 asyncio.run(self._main(program, log))
         except BaseException as error:  # noqa: BLE001  # `run` raises it
             self._error = error
         finally:
+            self._has_ended = True
             done.set()
 
     async def _supervise(self, program: Program, log: PoolLog,
@@ -146,11 +154,6 @@ class WorkerPool:
                     await asyncio.sleep(POLL_S)
             elif error or not path:
                 return running.result()
-
-
-def _wait(done: threading.Event) -> None:
-    while not done.wait(_TICK_S):
-        pass
 
 
 def _count(count: int, name: str, most: int) -> int:
