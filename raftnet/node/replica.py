@@ -48,7 +48,8 @@ from raftnet.wire.requests import Hello
 _PROMISES = frozenset((Kind.APPEND_REPLY, Kind.VOTE_REPLY))
 # What changes no deadline by itself.
 _USUAL = frozenset((Kind.APPEND, Kind.APPEND_REPLY, Kind.HEARTBEAT, Kind.HEARTBEAT_REPLY))
-_RARE = frozenset((Kind.INVITE, Kind.JOIN, Kind.CHANGE, Kind.MEMORY, Kind.STATISTICS, Kind.BODIES))
+_RARE = frozenset((Kind.INVITE, Kind.JOIN, Kind.CHANGE, Kind.MEMORY, Kind.STATISTICS, Kind.BODIES,
+                   Kind.SURVEY))
 _FILLED = (Append, Snapshot)        # with what only the files have
 _FAR_MS = 1 << 62
 # Deadlines are looked at so soon after entries came or took effect: they may have set others.
@@ -212,6 +213,8 @@ class Replica:
                 self.memory.asked(client, request_id, body)
             elif kind == Kind.STATISTICS:
                 self.questions.asked(client, request_id, body)
+            elif kind == Kind.SURVEY:
+                self.questions.survey(client, request_id, body, rights)
             elif kind == Kind.BODIES:
                 self.repair.donor.asked(client, request_id, body)
             elif kind == Kind.INVITE:

@@ -58,6 +58,7 @@ class Kind(IntEnum):
     STATISTICS_REPLY = 57
     BODIES = 58
     BODIES_REPLY = 59
+    SURVEY = 60
     PRE_VOTE = 64
     PRE_VOTE_REPLY = 65
     VOTE = 66

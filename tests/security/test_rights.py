@@ -19,7 +19,7 @@ TOKENS = {"reader": (Role.READ, b""), "shop-reader": (Role.READ, b"shop."),
           "admin": (Role.ADMIN, b"")}
 # The table of docs/security.md, written out again so that the product's tables are not their own
 # test.
-_FOR_ALL = {Kind.HELLO, Kind.STATUS, Kind.READ, Kind.WATCH, Kind.UNWATCH}
+_FOR_ALL = {Kind.HELLO, Kind.STATUS, Kind.READ, Kind.WATCH, Kind.UNWATCH, Kind.SURVEY}
 _UNPREFIXED = _FOR_ALL | {Kind.LOG, Kind.STATISTICS, Kind.MEMORY}
 ALLOWED_KINDS = {
     "reader": _UNPREFIXED, "shop-reader": _FOR_ALL, "writer": _UNPREFIXED | {Kind.REQUEST},

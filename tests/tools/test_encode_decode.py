@@ -328,6 +328,7 @@ class Kinds(unittest.TestCase):
             Kind.INVITE_REPLY: (joining.encode_invite_reply(77), "node 000000000000004d"),
             Kind.CHANGE: (joining.encode_change(3, ["h:1", "h:2"]), "set members to h:1 h:2"),
             Kind.CHANGE_REPLY: (joining.encode_change_reply(7, "done so"), 'at 7 "done so"'),
+            Kind.SURVEY: (b"\2\1q", "groups of q"),
             Kind.BODIES: (encode_bodies(7, bytes(16), [Wanted(b"q", 5, 0, 2)]), "tag 7, q 5"),
             Kind.BODIES_REPLY: (encode_bodies_reply(Bodies(7, 9, True, [b"hi", b""])),
                                 "applied 9, stalled, 1 of 2 bodies"),

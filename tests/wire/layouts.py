@@ -14,7 +14,7 @@ from raftnet.raft.entry import EntryKind
 from raftnet.raft.types import Snapshot
 from raftnet.storage import damage, metafile, pagetable, records, snapshot
 from raftnet.wire import (bodies, commands, frames, joining, memory, requests, snapshots,
-                          statistics, watches)
+                          statistics, surveys, watches)
 from raftnet.wire.frames import FrameReader, Kind
 from raftnet.wire.operations import Operation
 from raftnet.wire.raftmessages import decode_message, encode_message
@@ -247,6 +247,9 @@ STATISTICS_LAYOUTS = {
             statistics.Page(*page)),
         "limit has_ready order prefix part after after_number fold_dead",
         order=(b"leased", "leased"), fold_dead=1),
+    ("SURVEY",): of_tuple(
+        surveys.decode_survey, lambda *survey: surveys.encode_survey(surveys.Survey(*survey)),
+        "subject queue"),
     ("STATISTICS_REPLY",): of_tuple(
         _tables, _tables_again, "address version tables", ("table_count",), table_count=2,
         tables=(2 * TABLE, 2 * [TABLE_TUPLE])),

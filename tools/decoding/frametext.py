@@ -14,7 +14,7 @@ from raftnet.report.entries import entry_lines
 from raftnet.security.credentials import read_token
 from raftnet.wire import (auth, commands, joining, kvcommands, listings, memory, messagecommands,
                           queuecommands, queueresults, requests, schedules, shards, snapshots,
-                          statistics, tokens, topics, watches)
+                          statistics, surveys, tokens, topics, watches)
 from raftnet.wire.bodies import decode_bodies, decode_bodies_reply
 from raftnet.wire.commands import Status
 from raftnet.wire.frames import HEADER_BYTES, PEER_KINDS_FROM, FrameReader, Kind
@@ -427,6 +427,12 @@ def _statistics(body: bytes) -> str:
             + (f" after {describe_name(page.after)} {page.after_number}" if page.after else ""))
 
 
+def _survey(body: bytes) -> str:
+    subject, queue = surveys.decode_survey(body)
+    names = {each.value: each.name.lower() for each in surveys.Subject}
+    return f"{names.get(subject, subject)} of {describe_name(queue) if queue else 'all queues'}"
+
+
 def _statistics_reply(body: bytes) -> str:
     told = statistics.decode_statistics_reply(body)
     return f"{told.address} version {told.version}" + "".join(
@@ -473,6 +479,7 @@ _BODIES = {
     Kind.MEMORY: _status,
     Kind.MEMORY_REPLY: _memory_reply,
     Kind.STATISTICS: _statistics,
+    Kind.SURVEY: _survey,
     Kind.STATISTICS_REPLY: _statistics_reply,
 }
 

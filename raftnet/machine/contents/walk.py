@@ -21,7 +21,7 @@ def walk(by_name: dict[bytes, Queue]) -> Iterator[tuple[bytes, Sequence[int], Se
         if (queue := by_name.get(name)) is None:
             continue
         for entries in queue.by_id.slices(_SLICE) if queue.by_id else ():
-            messages = list(map(_message_of, entries))
+            messages = list(map(message_of, entries))
             yield name, [each.id for each in messages], [each.body for each in messages]
         for level in (queue, *(queue.levels or {}).values()):
             if type(level.special) is ExpiringSet:
@@ -45,14 +45,14 @@ def find(by_name: dict[bytes, Queue],
         if (entry := by_name[name].indexed(message_id)) is None:
             plain.setdefault(name, set()).add(message_id)
         else:
-            found[name, message_id] = _message_of(entry)
+            found[name, message_id] = message_of(entry)
     for name, ids in plain.items():
         for item in plainbyid.find(by_name[name], sorted(ids)):
             found[name, item[0]] = by_name[name].message_of(item)
     return found
 
 
-def _message_of(entry: Indexed) -> Message:
+def message_of(entry: Indexed) -> Message:
     if isinstance(entry, Message):
         return entry
     return entry.message if isinstance(entry, Lease) else entry[2]

@@ -27,7 +27,7 @@ from raftnet.wire.watches import Watch, WatchWhat
 
 # `fields` is () if a token with a prefix may send the kind. Rights checks the bodies.
 KINDS: dict[int, Rule] = {
-    **dict.fromkeys((Kind.HELLO, Kind.STATUS, Kind.READ, Kind.WATCH, Kind.UNWATCH),
+    **dict.fromkeys((Kind.HELLO, Kind.STATUS, Kind.READ, Kind.WATCH, Kind.UNWATCH, Kind.SURVEY),
                     Rule(Role.READ, ())),
     **dict.fromkeys((Kind.LOG, Kind.STATISTICS, Kind.MEMORY), Rule(Role.READ)),
     Kind.REQUEST: Rule(Role.WRITE, ()),
@@ -137,6 +137,11 @@ class Rights:
         if name is None or (name != asked.name and asked.what != WatchWhat.PREFIX):
             raise self._outside(f"watch {describe_name(asked.name)}")
         return asked._replace(name=name)
+
+    def check_survey(self, queue: bytes) -> None:
+        """Raises ForbiddenError. A survey of all queues covers only those inside the prefix."""
+        if queue and not queue.startswith(self.prefix):
+            raise self._outside(f"read {describe_name(queue)}")
 
     def checked_read(self, framed: bytes) -> bytes:
         """Return the command for `prefixes.read_within`; both start with their length. Does not
