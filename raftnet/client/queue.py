@@ -291,7 +291,8 @@ class Queue:
     def inspect(self, limit: int = 10, local: str | None = None, *, state: str | None = None,
                 id: int | None = None, find: str | bytes | None = None,
                 after: str | int | None | EllipsisType = ..., preview: int | None = None,
-                requests_max: int | None = None) -> tuple[int, list[Inspected]]:
+                requests_max: int | None = None,
+                group: str | bytes | None = None) -> tuple[int, list[Inspected]]:
         """Return the replicated time in ms, and up to `limit` messages with their history.
 
         By default these are the first ready messages. With any keyword argument, the list is a
@@ -302,16 +303,17 @@ class Queue:
 
         `state`: "ready", "delayed", "leased", "behind" or "all". "scheduled", "retrying" and
         "waiting" select the delayed messages that were never delivered, that failed, and that were
-        released with a delay. With `id` or `find`, the default is "all".
+        released with a delay. With `id`, `find` or `group`, the default is "all".
         `id`: only the message with this id.
         `find`: only messages with this text in their body or in a failure reason. The case of ASCII
         letters is ignored.
+        `group`: only the messages of this group.
         `after`: continue after this cursor (`page.after`, which is None at the end) or message id.
         `preview`: return only this many bytes of each body, and only the newest event.
         `requests_max`: a search sends a request for every few thousand messages. After this many
         requests, return what it has found so far, with a cursor.
         """
-        options = state, id, find, None if after is ... else after, preview, requests_max
+        options = state, id, find, None if after is ... else after, preview, requests_max, group
         # `after=None` asks for the first page, so its result needs a cursor too.
         if after is ... and all(option is None for option in options):
             return self._perform(queues.inspect(self._caller, self._name, limit, local))

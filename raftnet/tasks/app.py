@@ -20,6 +20,7 @@ from typing import (
 
 from raftnet.client import Client, Endpoint, LeasedMessage, MalformedError
 from raftnet.client.core.endpoint import SecretFiles
+from raftnet.client.running import perform
 from raftnet.client.values.checks import queue_name
 from raftnet.client.values.times import Time
 from raftnet.client.workers.application import Application
@@ -45,6 +46,7 @@ from raftnet.tasks.signatures import Signature
 from raftnet.tasks.task import AsyncTask, BaseTask, Task, checked
 
 if TYPE_CHECKING:
+    from raftnet.client.values.poolfigures import PoolInfo
     from raftnet.tasks.testing import TestCluster
 
 Parameters = ParamSpec("Parameters")
@@ -135,6 +137,16 @@ class App(Application):
     def signature_of(self, task: str) -> Signature | None:
         """Return the converter of a task's values, if the app has a task with this name."""
         return self._definitions[task].signature if task in self._definitions else None
+
+    def workers(self) -> list["PoolInfo"]:
+        """Return the running pools that serve the app's queues, each with its running jobs. Pools
+        report every few seconds, and those of 0.1.0 do not. In a test, there are none."""
+        from raftnet.client.calls.surveys import figures  # most programs do not need it
+        if self.connection.is_testing:
+            return []
+        client, names = self.client, list(map(queue_name, self.queues))
+        found = perform(client, lambda caller: figures(caller, names, client.timeout_s))
+        return [pool for pool in found.pools() if pool.state == "running"]
 
     # --- declaring
 

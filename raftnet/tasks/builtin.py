@@ -6,7 +6,7 @@ from typing import Any
 
 from raftnet.client import LeasedMessage, RaftnetError, Reject
 from raftnet.client.core.logs import warn
-from raftnet.client.workers.attempts import CRASH, Cause, ending_of
+from raftnet.client.workers.attempts import CRASH, NO_SUCH_TASK, Cause, ending_of
 from raftnet.client.workers.failures import NOTICE
 from raftnet.client.workers.interrupting import interruptibly
 from raftnet.tasks.calls import checked_fields
@@ -29,7 +29,7 @@ def run_of(message: LeasedMessage, body: dict[str, Any], app: Owner,
         return _TimerRun(message, body, app)
     # The message is retried, because a newer worker may have the task.
     return Run(_UNKNOWN, message, body, app, known,
-               LookupError(f"this worker has no task {body['task']!r:.100}"))
+               LookupError(f"{NO_SUCH_TASK}{body['task']!r:.100}"))
 
 
 class _TimerRun(Run):

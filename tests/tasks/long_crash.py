@@ -226,7 +226,8 @@ class Run:
         # A parent's request to be woken outlasts a crash, but only until the parent's next check.
         wait_until(lambda: not any(b"/awaited/" in key for key, _, _ in operator.kv_list()), WAIT_S,
                    "the parents' requests expire")
-        keys = {key.decode() for key, _, _ in operator.kv_list() if b"/tracebacks/" not in key}
+        keys = {key.decode() for key, _, _ in operator.kv_list()
+                if b"/tracebacks/" not in key and b"/raftnet.pools/" not in key}
         for key in keys - {f"shop/jobs/{job.id}" for job in self._jobs.values()}:
             if owner_of(key) not in kept:
                 yield f"the key {key} is left"

@@ -19,7 +19,8 @@ class WideTest(unittest.TestCase):
         job = tasks.wide.enqueue("shop/log", 5000)
         self.assertEqual(job.result(10 * WAIT_S), 5000)
         self.assertIn(client.queue("shop/log").size().messages, range(2, 6))
-        self.assertEqual(list(client.kv), [f"shop/jobs/{job.id}"])
+        self.assertEqual([key for key in client.kv if "/raftnet.pools/" not in key],
+                         [f"shop/jobs/{job.id}"])
 
     def test_a_workflow_outlasts_full_memory(self):
         (cluster,) = self.enterContext(

@@ -21,13 +21,18 @@ class OnePlaceTest(unittest.TestCase):
         client = self.enterContext(Client(cluster.addresses))
         client.queue("jobs").configure(delivery_limit=1)
         client.queue("jobs").enqueue_many(f"order {number}" for number in range(JOBS))
+        client.kv_get("any")
+        index = client.read_index
         began = time.monotonic()
         pool = launch.start(self, cluster.addresses, "work", "tests.workers.jobs:fail_with_body",
                             "-q", "jobs", "--burst", "--prefetch", "100", stderr=subprocess.DEVNULL)
         self.assertEqual(pool.wait(WAIT_S), 0)
         took_s = time.monotonic() - began
         self.assertEqual(client.queue("jobs.dead").size().messages, JOBS)
-        ((key, writes, value),) = client.kv_list()      # each write of any key raises the version
+        _figures, (key, version, value) = client.kv_list()
+        with client.watch(prefix=key, from_index=index) as events:
+            puts = (event for event in events if event.key == key)
+            writes = next(count for count, event in enumerate(puts, 1) if event.version == version)
         self.assertRegex(key, b"^jobs/tracebacks/")
         self.assertRegex(value, rb"ValueError: order \d+\n$")
         self.assertLessEqual(writes, 1 + took_s // 60)

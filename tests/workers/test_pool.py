@@ -87,8 +87,8 @@ class PoolTest(CommandLineCase):
         self.until(lambda found: found.waiting == 2, "both wait")
         self.queue.enqueue("sleep 60")
         self.queue.enqueue_batch([f"wait {waited}", "never", "never"])
-        wait_until(lambda: sum("/tracebacks/" not in key for key in self.client.kv) == 2, _LIMIT_S,
-                   "both have begun")
+        wait_until(lambda: sum("/tracebacks/" not in key and "/raftnet.pools/" not in key
+                               for key in self.client.kv) == 2, _LIMIT_S, "both have begun")
         pool.send_signal(signal.SIGTERM)
         out = read_until(pool, "mqclient: stopping")        # else the next one might yet be begun
         open(waited, "wb").close()

@@ -113,7 +113,8 @@ class LimitsTest(unittest.IsolatedAsyncioTestCase):
 
 class StoringTest(PoolCase):
     def stored(self):
-        return {key: value.decode() for key, _, value in self.client.kv_list()}
+        return {key: value.decode() for key, _, value in self.client.kv_list()
+                if b"/raftnet.pools/" not in key}
 
     def answer_writes(self, answer):
         """Let the nodes answer the writes of tracebacks like a handler of the fake node."""
@@ -152,10 +153,10 @@ class StoringTest(PoolCase):
                 self.client.queue("jobs.dead").purge()
 
     def test_the_option_turns_it_off(self):
-        self.queue.enqueue("fail")
+        self.queue.enqueue_batch(["fail"] * 5)      # enough to publish figures
         self.assertEqual(self.run_words("work", "tests.workers.jobs:run", "-q", "jobs", "--burst",
                                         "--processes", "1", "--no-tracebacks")[0], 0)
-        self.assertEqual((list(self.reasons()), self.stored()), (["fail"], {}))
+        self.assertEqual((list(self.reasons()), list(self.client.kv)), (["fail"], []))
         with mock.patch.object(WorkerPool, "run", autospec=True) as run:
             for work in (self.queue.work, self.client.work):
                 work("json:loads")

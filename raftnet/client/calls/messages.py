@@ -8,7 +8,13 @@ from typing import TypedDict
 from raftnet.client.calls.queues import send_piece
 from raftnet.client.calls.state import CallerState
 from raftnet.client.calls.steps import Question, Steps, needing_version_4, read
-from raftnet.client.values.checks import U64_MAX, check_count, check_ids, short_text
+from raftnet.client.values.checks import (
+    U64_MAX,
+    check_count,
+    check_ids,
+    group_name,
+    short_text,
+)
 from raftnet.client.values.messages import IdOutcomes, MessagePage, read_id_outcomes
 from raftnet.config import MachineConfig
 from raftnet.errors import ErrorCode, MalformedError, RefusedError
@@ -50,11 +56,13 @@ class ListingOptions(TypedDict, total=False):
     after: str | int | None
     preview: int | None
     requests_max: int | None
+    group: str | bytes | None
 
 
 def listing(queue: bytes, limit: int, local: str | None, state: str | None, id: int | None,
             find: str | bytes | None, after: str | int | None, preview: int | None,
-            requests_max: int | None) -> Steps[tuple[int, MessagePage]]:
+            requests_max: int | None,
+            group: str | bytes | None = None) -> Steps[tuple[int, MessagePage]]:
     """Return the replicated time and up to `limit` messages. Queue.inspect has the arguments."""
     if state is not None and (not isinstance(state, str) or state not in STATES):
         raise MalformedError(f"state must be one of {', '.join(STATES)}, not {shown(state)}")
@@ -68,13 +76,14 @@ def listing(queue: bytes, limit: int, local: str | None, state: str | None, id: 
     requests = U64_MAX if requests_max is None else check_count(requests_max, "requests_max")
     if after is not None:
         query = query._replace(after=(yield from _position(query, after, local, state)))
-    if state is None and id is None and find is None:
+    if state is None and id is None and find is None and group is None:
         query = query._replace(states=STATES[_state_name(query.after)])
-    is_whole = query.after == START and not (query.id or query.find)
+    name = b"" if group is None else group_name(group)
+    is_whole = query.after == START and not (query.id or query.find or name)
     found = MessagePage()
     for _ in range(requests):
-        page = yield from _page(query._replace(
-            limit=min(limit - len(found), _LIMITS.shown_count_max)), local)
+        query = query._replace(limit=min(limit - len(found), _LIMITS.shown_count_max))
+        page = yield from _page_of_group(query, name, local) if name else _page(query, local)
         found += page.messages
         found.waiting, found.counts = page.waiting, page.counts._replace(
             scheduled=page.counts.scheduled + page.waiting,
@@ -92,6 +101,18 @@ def listing(queue: bytes, limit: int, local: str | None, state: str | None, id: 
 def _page(query: Query, local: str | None) -> Steps[Page]:
     return needing_version_4(read_page(query, local),
                              "selecting messages by state, id or text needs")
+
+
+def _page_of_group(query: Query, group: bytes, local: str | None) -> Steps[Page]:
+    """Filter a page, because nodes cannot select a group. The messages that are behind are in the
+    order of their groups, so those of other groups are skipped."""
+    page = yield from _page(query._replace(limit=_LIMITS.shown_count_max), local)
+    found, following = [each for each in page.messages if each.group == group], page.following
+    if len(found) > query.limit:
+        following = found[query.limit - 1].position
+    elif following.state == State.BEHIND and following.group != group:
+        following = Position(State.BEHIND, group=group) if following.group < group else START
+    return page._replace(messages=found[:query.limit], following=following)
 
 
 def read_page(query: Query, local: str | None = None, wait_s: float = 0.0) -> Steps[Page]:

@@ -159,11 +159,11 @@ def _read_each(caller: CallerState, names: list[str]) -> Steps[set[str]]:
     return some | (yield from _read_each(caller, names[half:]))
 
 
-def listed(prefix: str | bytes) -> Steps[list[tuple[bytes, int, bytes]]]:
+def listed(prefix: str | bytes, local: str | None = None) -> Steps[list[tuple[bytes, int, bytes]]]:
     """Return all keys with the prefix, each with its version and value."""
     found: list[tuple[bytes, int, bytes]] = []
     more = True
     while more:
-        more, items = yield keys.page(prefix, found[-1][0] if found else b"", keys.KEYS_PAGE, None)
+        more, items = yield keys.page(prefix, found[-1][0] if found else b"", keys.KEYS_PAGE, local)
         found += items
     return found

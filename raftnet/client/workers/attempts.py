@@ -12,6 +12,7 @@ from raftnet.client.values.endings import (
 )
 
 CRASH = "the worker process "       # the start of a crash's reason, in all releases
+NO_SUCH_TASK = "this worker has no task "       # the start of a LookupError's text
 _DOUBLINGS_MAX = 63
 
 

@@ -32,8 +32,8 @@ from raftnet.wire.queueresults import Outcome
 # A running pool starts the workers of the installed release, so a worker speaks every version:
 #   1  commit 962a945
 #   2  commit 05513d5: Logged, EXITED, Described, Deployed, Imported, and a task's name in STARTED
-#   3  Stop, Aborted, Usage, a Policy in STARTED, and the longer SUCCEEDED; the pool, not the
-#      worker, times async jobs
+#   3  Stop, Aborted, Usage, Retried, a Policy in STARTED, and the longer SUCCEEDED; the pool, not
+#      the worker, times async jobs
 VERSION = 3
 PROBE = "probe"             # asks a process with async jobs for a Blocker
 STARTED = 0                 # the function is being called
@@ -129,6 +129,10 @@ class Finished(NamedTuple):
     ending: Ending
     trace: str
     result: JobResult | None = None
+
+
+class Retried(Finished):
+    """The function has raised Retry from another exception, whose traceback this has."""
 
 
 class Logged(NamedTuple):

@@ -41,6 +41,7 @@ from raftnet.client.workers.pool import polls
 from raftnet.client.workers.pool.cluster import Call, Cluster
 from raftnet.client.workers.pool.combined import Combined
 from raftnet.client.workers.pool.log import PoolLog
+from raftnet.client.workers.pool.publishing import Publisher
 from raftnet.client.workers.pool.sweeping import Sweeping
 from raftnet.config import MachineConfig
 from raftnet.errors import ErrorCode, RaftnetError, RefusedError
@@ -60,7 +61,7 @@ class Broker:
 
     def __init__(self, core: PoolCore, cluster: Cluster, log: PoolLog,
                  clock: Callable[[], float]) -> None:
-        self.sweeping = Sweeping(cluster)
+        self.sweeping, self.publisher = Sweeping(cluster), Publisher(core, cluster, clock)
         self._core, self._cluster, self._log, self._clock = core, cluster, log, clock
         self._names = {queue: queue_name(queue) for queue in core.settings.queues}
         self._lease_s = core.settings.lease_s
@@ -195,6 +196,7 @@ class Broker:
 
     def _conclude(self, settle: Settle, backoffs: dict[str, dict[Setting, int]]) -> None:
         self._core.settled(settle, self._clock())
+        self.publisher.add(settle.jobs)
         for job in settle.jobs:
             if job.task and job.is_acknowledged:
                 self.sweeping.add(job.message)

@@ -51,6 +51,10 @@ class Cluster:
         """Whether the cluster is known to be a shard of a store."""
         return self._routes.map is not None
 
+    @property
+    def is_unreachable(self) -> bool:
+        return all(nodes.is_unreachable for nodes in self._routes.all_nodes())
+
     def shard_of(self, queue: str) -> Nodes:
         """Return the queue's shard as far as it is known. A move can change it at any time."""
         routes = self._routes
@@ -124,7 +128,7 @@ class Cluster:
         closing = asyncio.create_task(self._runner._close(limit_s))
         try:
             while not (await asyncio.wait([closing], timeout=_REDIAL_S))[0]:
-                if all(nodes.is_unreachable for nodes in self._routes.all_nodes()):
+                if self.is_unreachable:
                     return
             closing.result()
         finally:

@@ -36,6 +36,7 @@ class Driver:
         self._log, self._on_end, self._stores_tracebacks = log, on_end, stores_tracebacks
         self._loop = asyncio.get_running_loop()
         self._broker = Broker(self.core, cluster, log, self._loop.time)
+        self.publisher = self._broker.publisher
         self._tracebacks = Tracebacks(cluster, log)
         self._processes: dict[Worker, WorkerProcess] = {}
         self._requests: dict[asyncio.Task[None] | None, Request] = {}       # in flight
@@ -89,6 +90,7 @@ class Driver:
         job = worker.jobs.get(report.delivery)
         if isinstance(report, channel.Finished) and job is not None:
             core.finished(worker, job, now, report.ending, report.trace, report.result)
+            job.is_requested |= type(report) is channel.Retried
             if job.trace and self._stores_tracebacks:
                 self._tracebacks.add(job)
         elif isinstance(report, channel.Settled) and job is not None:
@@ -150,13 +152,14 @@ class Driver:
         while tasks := self._tasks(lambda request: isinstance(request, Lease | Settle | Requeue)):
             await asyncio.wait(tasks)
         await self._tracebacks.finish()
-        await self._broker.sweeping.finish()
+        await asyncio.gather(self._broker.sweeping.finish(), self.publisher.finish())
 
     def close(self) -> None:
         """Give up the remaining requests, and log their jobs."""
         self._is_closed = True
         self._tracebacks.abandon()
         self._broker.sweeping.abandon()
+        self.publisher.abandon()
         for task in self._tasks(lambda _: True):
             task.cancel()
         for job in itertools.chain(*self.core.jobs.by_state[FINISHED:]):

@@ -161,6 +161,8 @@ class Supervisor:
             if client_for or not self._options.queues:
                 await self._cluster.connect(queue_name(self._queues[0]))
             self._is_serving = True
+            if app.queues or self._options.tracebacks:
+                self._driver.publisher.start(has_app=bool(app.queues))
             self._advising = asyncio.create_task(self._advise())
             for queue in self._options.queues if app.queues else ():
                 if queue not in app.queues:

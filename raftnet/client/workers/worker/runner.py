@@ -12,7 +12,13 @@ from typing import TYPE_CHECKING, Any
 from raftnet.client.client import Client
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.logs import warn
-from raftnet.client.values.endings import ACK, CANCELLED, TASK_CALLERS, has_failed
+from raftnet.client.values.endings import (
+    ACK,
+    CANCELLED,
+    TASK_CALLERS,
+    has_failed,
+    is_request,
+)
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.values.results import JobResult
 from raftnet.client.workers.application import Application
@@ -30,6 +36,7 @@ from raftnet.client.workers.channel import (
     Channel,
     Finished,
     Loaded,
+    Retried,
     Settled,
     Startup,
     Stop,
@@ -225,5 +232,6 @@ class Runner:
             warn(isolation.DEBUGGING)
         has_trace = ("Cancelled" not in type(error).__name__ if ending == CANCELLED
                      else has_failed(error) and ending.verb != "release")
-        return Finished(message.delivery, ending,
-                        "".join(traceback.format_exception(error)) if has_trace else "")
+        is_retry = has_trace and self._is_newest and is_request(error)
+        trace = "".join(traceback.format_exception(error)) if has_trace else ""
+        return (Retried if is_retry else Finished)(message.delivery, ending, trace)
