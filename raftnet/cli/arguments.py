@@ -160,6 +160,13 @@ def search_text(text: str) -> str:
     return text
 
 
+def group(text: str) -> str:
+    """Check the name of a group."""
+    if not 0 < len(text.encode(errors="surrogateescape")) < 256:
+        raise argparse.ArgumentTypeError("a group's name must have 1 to 255 bytes")
+    return text
+
+
 def dedup_id(text: str) -> str:
     """A deduplication id."""
     if not text:

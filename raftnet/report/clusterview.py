@@ -8,6 +8,7 @@ the others counts before anybody else's.
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from raftnet.client.values.poolfigures import Figures
 from raftnet.raft.membership import quorum
 from raftnet.report.statusview import Refusal, duration
 from raftnet.wire.memory import MemoryUse
@@ -31,6 +32,7 @@ class Look(NamedTuple):
     views: dict[bytes, View] = {}               # of their store, by cluster id
     shard: int = 0                              # the one shard that this look is about, if any
     store: ShardMap | None = None               # the newest map that is known then
+    figures: Figures | None = None              # of worker pools, if they were read
 
     @property
     def answered(self) -> dict[str, NodeStatus]:

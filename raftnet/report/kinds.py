@@ -3,6 +3,7 @@
 from typing import NamedTuple
 
 WELL, SOON, NOW = "well", "soon", "now"       # when somebody should look: green, amber, red
+FAILING = "jobs_failing"    # the only note that comes before "all_well"
 
 
 class Kind(NamedTuple):
@@ -76,6 +77,7 @@ KINDS = {
     "credential_refused": Kind(SOON, "{} rejects the web process's credential.", True),
     "accepts_plain": Kind(SOON, "Connections without TLS are still accepted.", True),
     "accepts_old_secret": Kind(SOON, "The old secret is still accepted.", True),
+    FAILING: Kind(SOON, "Most attempts of a task are failing.", True),
     "new_dead_letters": Kind(SOON, "A queue has new dead letters.", True),
     "no_consumer": Kind(SOON, "A queue has no consumer.", True),
     "long_job": Kind(SOON, "A job has been running for over an hour.", True),

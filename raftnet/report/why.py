@@ -22,10 +22,12 @@ from raftnet.raft.membership import QUORUM_RULE_NAMES, QuorumRule, quorum
 from raftnet.report import clockfindings, findings, securing, shardfindings, storeview
 from raftnet.report.clusterview import Finding, Look, ClusterView
 from raftnet.report.damagefindings import damaged_pages
+from raftnet.report.kinds import FAILING
 from raftnet.report.largestfindings import key_count, largest_queues
 from raftnet.report.queuefindings import queue_notes
 from raftnet.report.schedulefindings import skipped_ticks, stuck_schedules
 from raftnet.report.statusview import ask_all, ask_each
+from raftnet.report.taskviews import failing_jobs
 from raftnet.wire import commands, requests
 from raftnet.wire.frames import Kind
 from raftnet.wire.largest import LARGEST_NAMED
@@ -139,7 +141,10 @@ def explain(look: Look, earlier: Look | None = None, has_run: bool = False) -> l
     findings = [finding for rule in _RULES for finding in rule(now, before)]
     findings.sort(key=lambda finding: not finding.wrong)        # stable: the rules' order stays
     if not any(finding.wrong for finding in findings):
-        findings.insert(0, _all_well(now))
+        well, failing = _all_well(now), sum(finding.kind == FAILING for finding in findings)
+        if failing:
+            well.text = well.text.replace("all is well", "the cluster itself is healthy")
+        findings.insert(failing, well)
     return shardfindings.of_shard(look.shard, findings)
 
 
@@ -357,7 +362,7 @@ def _strangers(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
                       address=status.address)
 
 
-_RULES = (queue_notes, _several_clusters, _digests, _same_identity, securing.refusals, _founding,
-          _no_quorum, _no_leader, shardfindings.own_state, _strangers, damaged_pages,
+_RULES = (failing_jobs, queue_notes, _several_clusters, _digests, _same_identity, securing.refusals,
+          _founding, _no_quorum, _no_leader, shardfindings.own_state, _strangers, damaged_pages,
           *findings.RULES, largest_queues, stuck_schedules, securing.rounds,
           clockfindings.differing_clocks, clockfindings.expiring_tokens, skipped_ticks)

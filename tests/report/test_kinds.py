@@ -14,6 +14,7 @@ from tools.processes import ROOT
 # The expressions that compute a kind, with all of their values.
 COMPUTED = {
     "NoteKind(note.kind).name.lower()": set(NOTE_KINDS),
+    "FAILING": {"jobs_failing"},
     "key_kind": set(KEY_ADVICE),
     "change.kind": {each.kind for each in vars(securing).values()
                     if isinstance(each, securing._Change)},

@@ -107,10 +107,11 @@ def ask(address: str, request: str) -> str:
 
 
 def plot_lines(path: str, now: float) -> dict:
-    """Every point of a plots file as seen at that time, by queue and step."""
+    """Every point of a plots file as seen at that time, by queue and step. Failures are left out
+    if there are none, as in the files of 0.1.0."""
     from raftnet.web.page.rings import STEPS, Rings  # ea093b1 has no web process
     with Rings(path) as rings:
-        return {name: {str(step): [point and list(point)
+        return {name: {str(step): [point and list(point if any(point[4:]) else point[:4])
                                    for point in rings.line(name.encode(), step, now)]
                        for step in STEPS} for name in PLOTTED}
 

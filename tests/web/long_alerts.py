@@ -43,6 +43,16 @@ def limit(name: str, used: int) -> dict[str, str]:
             f'raftnet_limit_maximum{{limit="{name}"}}': "100x30"}
 
 
+def attempts(**outcomes: str) -> dict[str, str]:
+    return {f'raftnet_task_attempts_total{{queue="q",task="t",pool="p",outcome="{name}"}}': values
+            for name, values in outcomes.items()}
+
+
+def returned(per_minute: int) -> dict[str, str]:
+    return {'raftnet_queue_returned_total{queue="q",reason="nack"}': f"0+{per_minute}x30",
+            'raftnet_queue_delivered_total{queue="q"}': "0+100x30"}
+
+
 # For each alert: the inputs with which it fires at minute 30, and those with which it does not.
 # A series has one sample a minute, in promtool's notation; `_` is a missing sample.
 CASES = {
@@ -69,6 +79,10 @@ CASES = {
     "DeadLetters": (
         [{DEAD: "0x25 1x4"}, {DEAD: "_x26 1x4"}, {DEAD: "_x30 1"}, {DEAD: "_x24 1 2x5"}],
         [{DEAD: "0x30"}, {DEAD: "_x26 0x4"}, {DEAD: "0x5 1x24"}, {DEAD: "4x9 _x15 4x5"}]),
+    "TaskFails": ([attempts(failed="0+60x30", done="0+40x30"), attempts(failed="_x28 300 600 700")],
+                  [attempts(failed="0+10x30", done="0+90x30"), attempts(failed="0x28 1 1"),
+                   attempts(failed="0x30", retry="0+90x30", waiting="0+90x30")]),
+    "AttemptsFail": ([returned(90)], [returned(10), returned(90) | attempts(retry="0+90x30")]),
     "ScheduleLate": ([{"raftnet_schedule_late_seconds": "0x28 30 90"}],
                      [{"raftnet_schedule_late_seconds": "0x29 3"}]),
     "MemoryShort": ([memory(80)], [memory(70)]),

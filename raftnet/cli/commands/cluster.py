@@ -13,12 +13,16 @@ from raftnet.cli.exitstatus import DONE, NO_ANSWER, REFUSED
 from raftnet.cli.output import Output
 from raftnet.client.admin.backup import HeldSnapshot
 from raftnet.client.admin.changes import Changed
+from raftnet.client.calls import surveys
 from raftnet.client.client import Client
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.endpoint import Endpoint
-from raftnet.errors import MalformedError, NoAnswerError, RaftnetError, RefusedError
+from raftnet.client.running import perform
+from raftnet.client.values.poolfigures import Figures
+from raftnet.errors import ErrorCode, MalformedError, NoAnswerError, RaftnetError, RefusedError
 from raftnet.report import shardfindings, statusview, storeview, why as reasons
 from raftnet.report.clusterview import ClusterView, Finding, Look
+from raftnet.report.largestfindings import key_count
 from raftnet.wire.requests import NodeStatus
 
 COMMANDS = Commands()
@@ -253,9 +257,9 @@ def _snapshot_object(held: HeldSnapshot) -> dict:
     "why", (Section.CLUSTER, 1, "diagnose problems and suggest fixes"),
     "Check all nodes for problems and suggest fixes. Prints one finding per line, the most "
     "important first. Exits with status 0 if all is well, 1 if there is a problem, and 4 if no "
-    "node responds. Also prints notes about new dead letters, queues that are paused or have no "
-    "consumer, and jobs that have been running for over an hour; notes do not change the exit "
-    "status. In a sharded store, it checks every shard.",
+    "node responds. Also prints notes about failing tasks, new dead letters, queues that are "
+    "paused or have no consumer, and jobs that have been running for over an hour; notes do not "
+    "change the exit status. In a sharded store, it checks every shard.",
     asks_all_nodes=True,
     examples=("why", "why -s 10.0.0.1:5001"))
 def why(client: Client, arguments: argparse.Namespace, output: Output) -> int:
@@ -307,7 +311,25 @@ def _diagnose(client: Client, first: Look, known: list[str], began: float,
             findings = reasons.explain(noted, earlier, has_run)
     except RaftnetError as error:
         output.say(f"the queues were not checked ({error}): run why again, or raise --timeout")
+        return look, findings
+    if figures := _figures(client, noted, output):
+        findings = reasons.explain(noted._replace(figures=figures), earlier, has_run)
     return look, findings
+
+
+def _figures(client: Client, look: Look, output: Output) -> Figures | None:
+    """Read the figures of the worker pools, unless the cluster can have none."""
+    view = ClusterView(look)
+    told = look.statistics.get(view.server) if view.leader else None
+    if view.leader is None or view.split_text or told is not None and not key_count(told):
+        return None
+    try:
+        with Client(client.endpoint.at([view.server]), client.timeout_s / 2) as leader:
+            return perform(leader, lambda _: surveys.figures_at(view.server))
+    except RaftnetError as error:
+        if getattr(error, "code", None) != ErrorCode.UNKNOWN_KIND:
+            output.say(f"the tasks were not checked ({error}): run why again, or raise --timeout")
+        return None
 
 
 def _diagnose_store(client: Client, parts: list[Look], output: Output) -> list[Finding]:

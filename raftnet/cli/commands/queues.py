@@ -4,10 +4,8 @@ import argparse
 import contextlib
 
 from raftnet.cli import arguments as kinds
-from raftnet.cli.commands import (QUEUE, Argument, Commands, Section, argument, listing,
-                                  local_option, one_of, resume_option)
-from raftnet.cli.display.deadletterhint import say_dead_letters
-from raftnet.cli.display.messagelines import inspected_lines
+from raftnet.cli.commands import (QUEUE, Argument, Commands, Section, argument, local_option,
+                                  one_of, resume_option)
 from raftnet.cli.exitstatus import DONE, NOTHING_THERE
 from raftnet.cli.output import Output
 from raftnet.client.client import Client
@@ -19,13 +17,12 @@ from raftnet.client.values.units import seconds_text
 from raftnet.config import MachineConfig
 from raftnet.errors import MalformedError, RaftnetError
 from raftnet.input.messageuuids import id_in_uuid
-from raftnet.report.jsonforms import (default_dead_letter, description_object, inspected_object,
-                                      lease_object, listed_object, settings_object)
+from raftnet.report.jsonforms import (default_dead_letter, description_object, lease_object,
+                                      listed_object, settings_object)
 from raftnet.report.textrows import Row, description_rows, setting_rows, settings_for_scripts
 from raftnet.wire.queuecommands import Setting
 
 COMMANDS = Commands()
-_SHOWN_MAX = MachineConfig().shown_count_max
 _NAMED_MAX = 10     # names in one note
 # The options of `configure`, by the names that Queue.configure has for them.
 SETTING_OPTIONS = {name: name.replace("_", "-") for name in NAMES}
@@ -124,39 +121,6 @@ def leases(client: Client, arguments: argparse.Namespace, output: Output) -> int
                       f"ends in {seconds_text(max(lease.deadline_ms - now_ms, 0))} s",
                       f"taken {seconds_text(now_ms - lease.taken_ms)} s ago",
                       f"delivery {lease.deliveries}", lease.consumer) for lease in found])
-    return DONE if found else NOTHING_THERE
-
-
-@COMMANDS.add(
-    "inspect", (Section.QUEUES, 6, "list or search messages, with their delivery history"),
-    "Show the first ready messages of a queue in detail, or the messages selected with --state, "
-    "--id or --find. Each message is printed with its id, priority, delivery count, group and "
-    "original queue, followed by its delivery history. Selected messages also show their state, "
-    "and their due time or lease. Exits with status 3 if no message is found.", QUEUE,
-    argument("-n", dest="count", metavar="COUNT", type=kinds.listed_count, default=10,
-             help=f'maximum number of messages (default: 10); more than {_SHOWN_MAX}, or "all", '
-             "needs --state or --find"),
-    *listing.OPTIONS,
-    argument("--sent", action="store_true", help="also show when each message was enqueued"),
-    local_option(more="; times may be relative to that log entry"), stray_word="queue",
-    epilog=listing.EPILOG,
-    examples=("inspect -q jobs.dead", "inspect -q jobs --state delayed -n 100",
-              "inspect -q jobs --state dead --find KeyError", "inspect -q jobs --id 17"))
-def inspect(client: Client, arguments: argparse.Namespace, output: Output) -> int:
-    """Print messages, each followed by its history."""
-    if listing.is_wanted(arguments):
-        return listing.Listing(client, arguments, output).run()
-    if arguments.count > _SHOWN_MAX:
-        raise MalformedError(f"-n must be from 1 to {_SHOWN_MAX}; to list more messages, add "
-                             "--state ready")
-    now_ms, found = client.queue(arguments.queue).inspect(arguments.count, arguments.local)
-    output.read_at(arguments.local, client.read_index)
-    if output.as_json:
-        output.document([inspected_object(message, now_ms) for message in found])
-    else:
-        for message in found:
-            output.lines(inspected_lines(message, now_ms, arguments.sent, output.readable))
-    say_dead_letters(client, arguments, output)
     return DONE if found else NOTHING_THERE
 
 

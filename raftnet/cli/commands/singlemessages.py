@@ -2,29 +2,36 @@
 
 import argparse
 import contextlib
+import functools
+import time
 from collections.abc import Callable
 
 from raftnet.cli import arguments as kinds
 from raftnet.cli.commands import QUEUE, Commands, Section, argument, resume_option
 from raftnet.cli.display.deadletterhint import dead_letter_queue
-from raftnet.cli.exitstatus import DONE, REFUSED
+from raftnet.cli.exitstatus import DONE, NOTHING_THERE, REFUSED
 from raftnet.cli.output import Output
+from raftnet.client.calls.jobdetails import waits_of
 from raftnet.client.client import Client
 from raftnet.client.core.resume import is_of
+from raftnet.client.queue import Queue
+from raftnet.client.running import perform
 from raftnet.client.values.checks import queue_name, to_bytes
 from raftnet.client.values.messages import IdOutcomes
+from raftnet.client.values.storedsteps import JobKeys
 from raftnet.config import MachineConfig
 from raftnet.errors import MalformedError, NoAnswerError, RaftnetError, RefusedError
 from raftnet.input.shellwords import queue_option
+from raftnet.report.jobtexts import waits_text
 from raftnet.report.jsonforms import id_outcome_objects
 from raftnet.wire.messagecommands import encode_cancel_messages, encode_promote
 
 COMMANDS = Commands()
 REQUEST_IDS_MAX = MachineConfig().ids_per_command_max
 _LOOKUPS_MAX = 20       # unknown ids to look up in the dead-letter queue, with one read each
-_IDS = argument("ids", metavar="ID", nargs="+", type=kinds.message_id,
-                help="a message id, as printed by enqueue and inspect, a receipt, or an SQS "
-                "MessageId")
+_ids = functools.partial(
+    argument, "ids", metavar="ID", type=kinds.message_id,
+    help="a message id, as printed by enqueue and inspect, a receipt, or an SQS MessageId")
 _MEANINGS = {
     "leased": "in flight (`leases` shows the consumer); `cancel --running` stops the job of a "
               "worker pool",
@@ -39,28 +46,67 @@ _MEANINGS = {
     "cancelled, leased or unknown. Exits with status 1 unless all messages were cancelled. A job "
     'with a stored result fails with the reason "cancelled". The group of a cancelled message '
     "continues. To delete dead letters, select the dead-letter queue with -q.",
-    QUEUE, _IDS, resume_option(),
+    QUEUE, _ids(nargs="*"), resume_option(),
+    argument("--group", metavar="GROUP", type=kinds.group, help="cancel the messages that this "
+             "group has now, instead of ids; exits with status 3 if it has none"),
     argument("--running", action="store_true", help="also stop jobs that are running in a worker "
              "pool, which have the outcome stopping, and cancel the children of workflows"),
-    examples=("cancel -q jobs 4 7", "cancel -q jobs --running 9", "cancel -q jobs.dead 12"))
+    examples=("cancel -q jobs 4 7", "cancel -q jobs --running 9", "cancel -q jobs.dead 12",
+              "cancel -q jobs --group ada"))
 def cancel(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Remove messages, or ask their pools to stop them."""
     queue = client.queue(arguments.queue)
-    if arguments.running and arguments.resume is not None:
-        raise MalformedError("cancel --running is safe to repeat: run it again without --resume")
-    return _change(client, arguments, output,
-                   lambda ids: queue.cancel(ids, running=arguments.running), encode_cancel_messages)
+    if bool(arguments.ids) == bool(arguments.group):
+        raise MalformedError("cancel needs either message ids or --group, as in: cancel -q jobs 4")
+    if (arguments.running or arguments.group) and arguments.resume is not None:
+        raise MalformedError(f"cancel --{'running' if arguments.running else 'group'} is safe to "
+                             "repeat: run it again without --resume")
+    if arguments.group:
+        arguments.ids = _ids_of_group(queue, arguments.group)
+        if not arguments.ids:
+            output.say(f"queue {arguments.queue!r} has no message of the group "
+                       f"{arguments.group!r}: `groups` lists the largest groups")
+    status = _change(client, arguments, output,
+                     lambda ids: queue.cancel(ids, running=arguments.running),
+                     encode_cancel_messages)
+    return status if arguments.ids else NOTHING_THERE
+
+
+def _ids_of_group(queue: Queue, group: str) -> list[int]:
+    """Return the newest id first, so that cancelling gives no further message its turn. The states
+    are read in the order in which a message passes them."""
+    ids: set[int] = set()
+    for state in "delayed", "behind", "ready", "leased", "delayed":
+        after = None
+        while True:
+            _, page = queue.inspect(REQUEST_IDS_MAX, state=state, group=group, after=after,
+                                    preview=1)
+            ids.update(each.id for each in page)
+            if (after := page.after) is None:
+                break
+    return sorted(ids, reverse=True)
 
 
 @COMMANDS.add(
     "promote", (Section.MESSAGES, 8, "make delayed messages ready now"),
     "End the delay of scheduled or retrying messages now. Prints each id with its outcome: "
     "promoted, ready, leased, behind or unknown. Exits with status 1 unless all messages were "
-    "promoted. To retry dead letters, use redrive.", QUEUE, _IDS, resume_option(),
+    "promoted. To retry dead letters, use redrive.", QUEUE, _ids(nargs="+"), resume_option(),
     examples=("promote -q jobs 4 7",))
 def promote(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Make delayed messages ready."""
-    return _change(client, arguments, output, client.queue(arguments.queue).promote, encode_promote)
+    status = _change(client, arguments, output, client.queue(arguments.queue).promote,
+                     encode_promote)
+    with contextlib.suppress(RaftnetError):     # a hint must not change the exit status
+        for number in arguments.ids[:_LOOKUPS_MAX]:
+            _say_if_waiting(client, JobKeys(arguments.queue, number), output)
+    return status
+
+
+def _say_if_waiting(client: Client, job: JobKeys, output: Output) -> None:
+    if waits := perform(client, lambda _: waits_of(job, time.time())):
+        output.say(f"job {job.id} still {waits_text(waits, time.time())}: promote does not end the "
+                   "wait of a workflow")
 
 
 def _change(client: Client, arguments: argparse.Namespace, output: Output,

@@ -32,7 +32,8 @@ def listed_lines(message: Listed, state: str, now_ms: int, with_sent: bool,
     cells = [str(message.id), state, *_details(message, now_ms, with_sent, duration, readable)]
     left = duration(max(message.due_ms - now_ms, 0))
     if message.state == "delayed":
-        cells.append(f"due in {left}")
+        is_workflow = state == "waiting" and task_object(message.message)
+        cells.append(f"{'next check' if is_workflow else 'due'} in {left}")
     elif message.state == "leased":
         cells += [f"receipt {format_receipt(message.id, message.delivery)}",
                   f"held {duration(now_ms - message.taken_ms)}", f"lease ends in {left}"]

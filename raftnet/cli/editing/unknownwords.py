@@ -26,7 +26,7 @@ OTHER_WORDS = {
                    "brpop xread receivemessage",
         "peek": "browse lrange",
         "ack": "acknowledge done complete xack deletemessage",
-        "inspect": "job jobs task tasks message messages show",
+        "inspect": "job jobs task message messages show",
         "inspect --find": "find search grep",
         "inspect --state dead": "dlq dead deadletter deadletters failed failures errors",
         "inspect --state scheduled": "scheduled",

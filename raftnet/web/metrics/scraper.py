@@ -32,7 +32,7 @@ class Scraper:
     async def text(self, with_all_queues: bool) -> Iterator[str]:
         """Return the metrics text in pieces."""
         report = await self._observer.look()
-        leader, queues = report.leader, report.queues
+        leader, queues, figures = report.leader, report.queues, report.look.figures
         rows: list[tuple[str, QueueStatistics]] = []
         if leader is not None and queues is not None:
             if with_all_queues:
@@ -44,7 +44,7 @@ class Scraper:
         # a node may have been asked by two addresses
         nodes = list({told.address: told for told in report.told.values()}.values())
         return _pieces(Scrape(nodes, rows, self._requests, len(report.view.clusters),
-                              view_of(report.view)))
+                              view_of(report.view), figures.records if figures else ()))
 
 
 def _rows(rising: Rising, leader: Statistics, named: Mapping[str, QueueStatistics],

@@ -7,10 +7,12 @@ has the same table (monitoring.md, Metrics), and a test compares them.
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
+from itertools import chain
 from typing import NamedTuple
 
+from raftnet.client.values.poolfigures import OUTCOMES, Record
 from raftnet.report.why import memory_of
-from raftnet.web.metrics import process
+from raftnet.web.metrics import process, tasks
 from raftnet.web.metrics.format import (
     COUNTER,
     GAUGE,
@@ -43,6 +45,7 @@ class Scrape:
     requests: Mapping[tuple[str, int], int]     # by route and status
     clusters: int = 1                           # that answer for the server list
     view: View | None = None                    # of the cluster, if it is a shard
+    records: Iterable[Record] = ()              # of worker pools
 
 
 class Metric(NamedTuple):
@@ -53,6 +56,12 @@ class Metric(NamedTuple):
     labels: Mapping[str, tuple[str, ...]]
     text: str
     samples: Callable[[Scrape], Iterable[Sample]]
+
+
+def _task(name: str, kind: str, samples: Callable[[Record], Iterable[Sample]], text: str,
+          **labels: tuple[str, ...]) -> Metric:
+    return Metric(f"raftnet_task_{name}", kind, {"queue": (), "task": (), "pool": (), **labels},
+                  text, lambda scrape: chain.from_iterable(map(samples, scrape.records)))
 
 
 # --- of queues
@@ -199,6 +208,10 @@ METRICS = (
            "Messages that became dead letters; a reject counts as delivery_limit."),
     _queue("dropped_total", COUNTER, _by_reason("dropped", "ttl", "purge"),
            "Messages discarded because they expired or were purged."),
+    _task("attempts_total", COUNTER, tasks.attempts, "Attempts that have ended in the pool.",
+          outcome=OUTCOMES),
+    _task("duration_seconds", HISTOGRAM, tasks.durations, "Time for which an attempt has run."),
+    _task("running", GAUGE, tasks.running, "Jobs that are running in the pool."),
     Metric("raftnet_schedule_late_seconds", GAUGE, {"node": ()},
            "Time by which the most overdue schedule is late, or 0; reported by the leader only.",
            _schedule_late),

@@ -4,6 +4,7 @@
     observer.explained()        like look(), for callers that read `findings`: anything that seems
                                 stuck is checked twice, a second apart
     observer.queues(...)        a page of queues, sorted and searched by the leader
+    observer.figures(...)       the figures that worker pools publish
     observer.health()           a quick check that a leader serves
 
 The first two return a ClusterReport. All are about one cluster: if the servers are shards of one
@@ -23,16 +24,21 @@ from typing import Any, NamedTuple
 
 from raftnet.client.aio import shardmap
 from raftnet.client.aio.client import AsyncClient
+from raftnet.client.calls import surveys
 from raftnet.client.core.clocks import clock
+from raftnet.client.running import perform
+from raftnet.client.values.poolfigures import Figures
 from raftnet.client.values.statistics import BY_NAME
 from raftnet.errors import NoAnswerError
 from raftnet.report import shardfindings, storeview, why
 from raftnet.report.clusterview import ClusterView, Look
 from raftnet.report.jsonforms import Object, text_object
+from raftnet.report.largestfindings import key_count
 from raftnet.web.observer.asking import Asking
 from raftnet.web.observer.clusterreport import ClusterReport, Moment
 from raftnet.web.observer.knownstore import KnownStore
 from raftnet.web.observer.past import APART_S, Counted, Past
+from raftnet.web.observer.sharedread import SharedRead
 from raftnet.wire.requests import NodeStatus
 from raftnet.wire.statistics import QueueStatistics, Statistics
 
@@ -45,6 +51,7 @@ _HEALTH_S = 0.7             # timeout of a health check
 _OTHERS_S = 0.1             # after a leader answered, other clusters' nodes get this long
 _LED_S = 1.0                # a leader that answered this recently is not asked again
 _LED_S_MAX = 3.0            # a leader is trusted for this long, unless a node contradicts it
+_FIGURES_S = 0.5            # then a poll uses the earlier figures of the pools
 _PAGES_MAX = 100            # cached queries for queues
 
 
@@ -83,6 +90,7 @@ class Observer:
         self._answered: dict[str, float] = {}       # time of the last answer, by address
         self._rests_until = 0.0
         self._pages: OrderedDict[tuple[object, ...], _Page] = OrderedDict()
+        self._figures = SharedRead[Figures]()
         # health
         self._leader: NodeStatus | None = None      # the latest leader that had a quorum
         self._led_at = -inf                         # when it reported that
@@ -151,6 +159,8 @@ class Observer:
             if answered[address] is leader:
                 counted = Counted(each, self._counts.before(moment.at), moment.at)
                 self._counts.note(moment.at, counted)
+                if key_count(each):
+                    look = look._replace(figures=await self.figures(address, _FIGURES_S))
         earlier = self._looks.before(moment.at)
         self._looks.note(moment.at, look)
         return ClusterReport(moment, look, earlier and earlier[1], numbers, counted,
@@ -167,6 +177,12 @@ class Observer:
         """Schedule a pause after a slow scan of the queues."""
         now = clock()
         self._rests_until = now + _REST * (now - began) if now - began > 0.1 else 0.0
+
+    async def figures(self, leader: str, wait_s: float) -> Figures:
+        """Return recent figures of the pools. If they cannot be read, their `gaps` say why."""
+        found = await self._figures.get(
+            lambda: perform(self._client, lambda _: surveys.figures_at(leader)), wait_s)
+        return Figures(gaps=[surveys.gap(self.shard, found)]) if isinstance(found, str) else found
 
     # --- queues
 

@@ -8,7 +8,8 @@ headlines.py  the order and colour of those sentences
 events.py     elections, outages and changes of members, as they are seen
 rings.py      figures of the last hours, in a file of fixed size
 queues.py, queueview.py, workers.py, log.py, keys.py    the data for each view
-schedules.py  the view of all schedules, of every shard
+schedules.py, tasks.py    the views that cover every shard
+jobview.py, groups.py     one job with its workflow; a queue's largest groups
 messagelist.py, deadletters.py, reasons.py              a queue's tabs, and dead letters by reason
 
 Rules: looking changes nothing. What is asked for is read from the leader's own state, which writes

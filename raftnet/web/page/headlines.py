@@ -10,7 +10,7 @@ from urllib.parse import quote_from_bytes
 from raftnet.report.clusterview import Finding
 from raftnet.report.findings import reachable_text
 from raftnet.report.jsonforms import Object
-from raftnet.report.kinds import NOW, SOON
+from raftnet.report.kinds import FAILING, NOW, SOON
 from raftnet.report.queuefindings import (
     NOTE_KINDS,
     counted,
@@ -19,6 +19,7 @@ from raftnet.report.queuefindings import (
     shown_name,
 )
 from raftnet.report.statusview import duration
+from raftnet.report.taskviews import Failure, failures
 from raftnet.web.observer.clusterreport import ClusterReport
 from raftnet.web.page.sentences import finding_object
 from raftnet.wire.queuenotes import NoteKind, QueueNote
@@ -42,9 +43,10 @@ _NOTES: dict[int, tuple[str, str, str]] = {
 
 def finding_objects(report: ClusterReport) -> list[Object]:
     """Return the report's findings for the dashboard, the most important first."""
-    findings = [finding for finding in report.findings if finding.kind not in NOTE_KINDS]
-    notes = [_note_object(list(same))
-             for _, same in groupby(notes_of(report.view), lambda note: note.kind)]
+    findings = [each for each in report.findings if each.kind not in (*NOTE_KINDS, FAILING)]
+    notes = [_failure_object(each) for each in failures(report.look.figures)]
+    notes += [_note_object(list(same))
+              for _, same in groupby(notes_of(report.view), lambda note: note.kind)]
     others = [finding_object(finding) for finding in findings if not finding.wrong]
     causes = _outage_causes(report)
     problems = [finding_object(finding) | ({"level": NOW} if finding in causes else {})
@@ -82,6 +84,13 @@ def _outage_causes(report: ClusterReport) -> list[Finding]:
     if len(voters - {finding.address for finding in stopped}) < view.needed:
         causes += stopped
     return causes
+
+
+def _failure_object(failure: Failure) -> Object:
+    subject = failure.subject(_NAME_MAX)
+    return {"kind": FAILING, "level": SOON, "link": "#/tasks",
+            "headline": f"{subject[0].upper()}{subject[1:]} is failing.",
+            "steps": [(f"{failure.facts}.", None)]}
 
 
 def _note_object(notes: list[QueueNote]) -> Object:

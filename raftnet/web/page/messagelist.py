@@ -20,7 +20,7 @@ from raftnet.wire.listings import Listed
 from raftnet.wire.queueresults import Event, Inspected, LeaseUnderWay, Reason
 
 STATES = {"ready": "ready", "scheduled": "scheduled", "retrying": "retrying", "running": "leased",
-          "waiting": "waiting", "behind": "behind", "dead": "ready"}    # by tab
+          "waiting": "waiting", "behind": "behind", "dead": "ready", "groups": "all"}    # by tab
 PAGE_MAX = MachineConfig().shown_count_max
 REQUESTS_MAX = 10           # to the node, for one HTTP request
 PREVIEW_BYTES, _PREVIEW_LINES = 200, 3
@@ -45,6 +45,7 @@ class Selection(NamedTuple):
     reason: str = ""        # the key of a group (reasons.py)
     origin: bytes = b""
     until_ms: int = 0       # only messages that were enqueued, and last failed, by this time
+    group: bytes = b""
 
     @property
     def id(self) -> int | None:
@@ -56,6 +57,7 @@ class Selection(NamedTuple):
         """Apply the conditions that the node does not."""
         changed_ms = message.history[-1].ended_ms if message.history else message.sent_ms
         return (self.origin in (b"", message.origin) and changed_ms <= (self.until_ms or U64_MAX)
+                and self.group in (b"", message.group)
                 and (not self.reason or self.reason in keys_of(last_reason(message))))
 
 
@@ -76,6 +78,7 @@ async def select(queue: AsyncQueue, leader: str, selection: Selection, after: st
     state, number = STATES[selection.tab], selection.id
     options: dict[str, Any] = {
         "state": state, "preview": PREVIEW_BYTES, "requests_max": 1,
+        "group": selection.group or None,
         "find": to_bytes(selection.find) or search_text(selection.reason) or None}
     found: list[Listed] = []
     if number and after is None:
@@ -94,11 +97,14 @@ async def select(queue: AsyncQueue, leader: str, selection: Selection, after: st
             _, page = await queue.inspect(places[wanted - 1] + 1, leader, after=after, **options)
         found += [each for each in page if each.id != number and selection.admits(each)]
         after = page.after
-        full, partial = (full + size, partial) if len(page) == size else (full, partial + 1)
+        total = page.by_state.get(state, sum(page.counts))
+        if selection.group or len(page) == size:
+            full += PAGE_MAX if selection.group else size
+        else:
+            partial += 1
         if after is None or len(found) >= limit:
-            return Selected(now_ms, found, after, page.by_state[state], 0)
-    return Selected(now_ms, found, after, page.by_state[state],
-                    await _share(queue, leader, after, full, partial))
+            return Selected(now_ms, found, after, total, 0)
+    return Selected(now_ms, found, after, total, await _share(queue, leader, after, full, partial))
 
 
 async def _share(queue: AsyncQueue, leader: str, after: str | None, full: int,

@@ -144,4 +144,4 @@ def plot(stream: Stream, name: bytes, span_s: int) -> Object:
     points = _line(stream, name, step)
     return _axis(step) | {
         title: [None if point is None else round(point[place], 2) for point in points]
-        for place, title in enumerate(("ready", "leased", "in", "out"))}
+        for place, title in enumerate(("ready", "leased", "in", "out", "failed"))}

@@ -11,15 +11,20 @@ from collections.abc import Awaitable
 from typing import TypeVar
 
 from raftnet.client.aio.queue import AsyncQueue
+from raftnet.client.calls.jobdetails import waits_of
 from raftnet.client.calls.topics import as_text
+from raftnet.client.running import perform
 from raftnet.client.values.checks import U64_MAX, short_text, to_bytes
 from raftnet.client.values.statuses import is_too_old
+from raftnet.client.values.storedsteps import JobKeys
 from raftnet.errors import MalformedError, RefusedError
+from raftnet.report.jobtexts import waits_text
 from raftnet.report.jsonforms import Object, default_dead_letter, printable
 from raftnet.report.textrows import setting_rows
 from raftnet.web.api import answers
 from raftnet.web.api.call import Call
 from raftnet.web.api.envelopes import without_envelope
+from raftnet.web.api.parameters import short
 from raftnet.web.api.routes import Parameter
 from raftnet.web.http.messages import Problem, Response
 from raftnet.web.page import deadletters
@@ -41,6 +46,7 @@ from raftnet.web.page.previews import body_previews
 from raftnet.web.page.queues import figures, link_to
 from raftnet.web.page.routing import number_up_to, page_route, stream_of
 from raftnet.web.page.stream import Stream
+from raftnet.wire.listings import Listed
 from raftnet.wire.queuecommands import Setting
 from raftnet.wire.queueresults import Bound, Description, Inspected
 
@@ -67,7 +73,7 @@ def _current_ms(stream: Stream, entry_ms: int) -> int:
     return max(entry_ms, told + int(1000 * (time.time() - report.moment.time)))
 
 
-def _dead_queue(call: Call, name: bytes, description: Description) -> AsyncQueue | None:
+def dead_queue(call: Call, name: bytes, description: Description) -> AsyncQueue | None:
     """Return the dead-letter queue of the queue with this name and description."""
     dead = description.settings[Setting.DEAD_LETTER] or default_dead_letter(name)
     assert isinstance(dead, bytes)
@@ -93,7 +99,7 @@ async def get_queue(call: Call) -> Response:
     if not listed or description.bound == Bound.RATE:
         entry_ms, first = await queue.inspect(1, leader)
         idle_s = (_current_ms(stream, entry_ms) - entry_ms) / 1000 if entry_ms else 0.0
-    dead = _dead_queue(call, name, description)
+    dead = dead_queue(call, name, description)
     stored = await dead.describe(leader) if dead else None
     dead_letters = stored.ready if stored else 0
     unlisted = stored.leased + stored.delayed + stored.behind if stored else 0
@@ -123,7 +129,7 @@ async def _owner(call: Call, leader: str) -> Object | None:
     if not name or default_dead_letter(name) != call.names["queue"]:
         return None
     owner = call.client.queue(as_text(name))
-    dead = _dead_queue(call, name, await owner.describe(leader))
+    dead = dead_queue(call, name, await owner.describe(leader))
     return _link(owner) if dead and dead.name == call.queue.name else None
 
 
@@ -133,14 +139,14 @@ async def _owner(call: Call, leader: str) -> Object | None:
 def _selection(call: Call) -> Selection:
     given = call.given
     return Selection(given.get("tab", "ready"), given.get("find", ""), given.get("reason", ""),
-                     given.get("origin", b""), given.get("until", 0))
+                     given.get("origin", b""), given.get("until", 0), given.get("group", b""))
 
 
 async def _source(call: Call, tab: str, leader: str) -> AsyncQueue:
     """Return the queue that stores the messages of a tab. Raises Problem if there is none."""
     if tab != "dead":
         return call.queue
-    dead = _dead_queue(call, call.names["queue"], await call.queue.describe(leader))
+    dead = dead_queue(call, call.names["queue"], await call.queue.describe(leader))
     if dead is None:
         raise Problem(404, "this queue has no dead-letter queue")
     return dead
@@ -161,8 +167,17 @@ async def list_messages(call: Call) -> Response:
     messages = await body_previews(queue, leader, found.messages, PREVIEW_BYTES)
     return answers.document({
         "queue": _link(queue), "after": found.after, "total": found.total, "share": found.share,
-        "messages": [message_object(each, clock) for each in messages],
+        "messages": await asyncio.gather(*(_row(call, queue, each, clock) for each in messages)),
         "elsewhere": None if after else await _elsewhere(call, selection, leader)})
+
+
+async def _row(call: Call, queue: AsyncQueue, message: Listed, clock: Clock) -> Object:
+    """Return a message's row. A workflow's due time is only its next check, so name its wait."""
+    row, now = message_object(message, clock), time.time()
+    if message.waiting and "task" in row:
+        waits = await perform(call.client, lambda _: waits_of(JobKeys(queue.name, message.id), now))
+        row["waits"] = None if waits is None else waits_text(waits, now)
+    return row
 
 
 async def _first_messages(stream: Stream, queue: AsyncQueue, tab: str, leader: str) -> list[Object]:
@@ -179,12 +194,12 @@ async def _first_messages(stream: Stream, queue: AsyncQueue, tab: str, leader: s
 
 async def _elsewhere(call: Call, selection: Selection, leader: str) -> str | None:
     """Return the other tab that has the message with the selection's id."""
-    if selection.id is None:
+    if selection.id is None or selection.group:
         return None
     _, page = await call.queue.inspect(1, leader, id=selection.id, preview=1)
     tab = tab_of(page[0]) if page else None
-    if not page and (dead := _dead_queue(call, call.names["queue"],
-                                         await call.queue.describe(leader))):
+    if not page and (dead := dead_queue(call, call.names["queue"],
+                                        await call.queue.describe(leader))):
         _, page = await dead.inspect(1, leader, state="ready", id=selection.id, preview=1)
         tab = "dead" if page else None
     return None if tab == selection.tab else tab
@@ -247,6 +262,7 @@ _ORIGIN = Parameter("origin", to_bytes, "only the dead letters of this queue")
 _SELECTION = (_TAB, _ORIGIN,
               Parameter("find", _find, "only messages with this text or id"),
               Parameter("reason", str, "only messages in the group with this key"),
+              Parameter("group", short, "only the messages of this group"),
               Parameter("after", str, "the `after` value of the previous result"))
 
 ROUTES = (

@@ -38,7 +38,10 @@ _MAGIC = b"raftnet plots 1\n"
 _EVENTS_BYTES = 1 << 16
 _EVENTS = struct.Struct("<I")                   # length of the JSON text behind it
 _HEAD = struct.Struct("<IB255s")                # when it was written last, the name
-_POINT = struct.Struct("<II4f")                 # time / step, samples, and a Point
+# Time / step, samples, `failed`, and the rest of a Point. For 0.1.0, `failed` is the upper half of
+# `samples`, which it leaves at 0.
+_POINT = struct.Struct("<IHe4f")
+_HALF_MAX = 65_504
 _SLOT_BYTES = _HEAD.size + len(STEPS) * POINTS * _POINT.size
 _CLUSTER_BYTES = 16
 _EVENTS_AT = len(_MAGIC) + _CLUSTER_BYTES
@@ -53,6 +56,7 @@ class Point(NamedTuple):
     leased: float
     into: float
     out: float
+    failed: float = 0.0
 
 
 def default_folder(servers: Iterable[str]) -> str:
@@ -161,20 +165,31 @@ class Rings:
             _HEAD.pack_into(self._map, place, int(now), len(name), name)
             place += _HEAD.size
             for step in STEPS:
-                self._add(place, int(now) // step, point)
+                self._add(place, step, int(now) // step, point)
                 place += POINTS * _POINT.size
 
-    def _add(self, ring: int, moment: int, point: Point) -> None:
+    def _add(self, ring: int, step: int, moment: int, point: Point) -> None:
         """Of several points of one moment: the most messages, and the mean of what passed."""
         place = ring + moment % POINTS * _POINT.size
-        known, samples, ready, leased, into, out = _POINT.unpack_from(self._map, place)
+        known, samples, failed, ready, leased, into, out = _POINT.unpack_from(self._map, place)
         if known == moment:
             rest = 1 / (samples + 1)
+            failed += (point.failed - failed) * rest
+            if failed and step != STEPS[0]:
+                failed = self._mean_failed(ring, step, moment)
             point = Point(max(ready, point.ready), max(leased, point.leased),
-                          into + (point.into - into) * rest, out + (point.out - out) * rest)
+                          into + (point.into - into) * rest, out + (point.out - out) * rest, failed)
         else:
             samples = 0
-        _POINT.pack_into(self._map, place, moment, samples + 1, *point)
+        _POINT.pack_into(self._map, place, moment, min(samples + 1, _HALF_MAX),
+                         max(0, min(point.failed, _HALF_MAX)), *point[:-1])
+
+    def _mean_failed(self, ring: int, step: int, moment: int) -> float:
+        """Average the next finer ring, because 16 bits are too few for a long running mean."""
+        ratio = step // STEPS[STEPS.index(step) - 1]
+        rates = [failed for known, _, failed, *_ in _POINT.iter_unpack(
+            self._map[ring - POINTS * _POINT.size:ring]) if known // ratio == moment]
+        return sum(rates) / len(rates)
 
     def _take_place(self, name: bytes) -> int:
         """A free slot, or that of the queue that was written least lately."""
@@ -195,8 +210,9 @@ class Rings:
         if place is None:
             return [None] * POINTS
         ring = place + _HEAD.size + STEPS.index(step) * POINTS * _POINT.size
-        found = {moment: Point(*figures) for moment, _, *figures in _POINT.iter_unpack(
-            self._map[ring:ring + POINTS * _POINT.size]) if all(map(math.isfinite, figures))}
+        found = {moment: Point(*figures[1:], *figures[:1]) for moment, _, *figures
+                 in _POINT.iter_unpack(self._map[ring:ring + POINTS * _POINT.size])
+                 if all(map(math.isfinite, figures))}
         return [found.get(moment) for moment in range(newest - POINTS + 1, newest + 1)]
 
     # --- events

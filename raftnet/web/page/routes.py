@@ -9,7 +9,18 @@ from raftnet.web.api.call import Call
 from raftnet.web.api.parameters import short
 from raftnet.web.api.routes import Parameter
 from raftnet.web.http.messages import Response
-from raftnet.web.page import files, keys, log, queues, queueview, schedules, workers
+from raftnet.web.page import (
+    files,
+    groups,
+    jobview,
+    keys,
+    log,
+    queues,
+    queueview,
+    schedules,
+    tasks,
+    workers,
+)
 from raftnet.web.page.routing import number_up_to, page_route, stream_of
 
 _EVENTS = "text/event-stream; charset=utf-8"
@@ -100,6 +111,9 @@ ROUTES = (
                Parameter("after", str, "the `more` value of the previous page")),
     page_route("/page/plot", plot_all, _SPAN),
     *queueview.ROUTES,
+    *jobview.ROUTES,
+    *groups.ROUTES,
+    *tasks.ROUTES,
     *workers.ROUTES,
     *schedules.ROUTES,
     page_route("/page/queues/{queue}/plot", plot_queue, _SPAN),

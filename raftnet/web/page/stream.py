@@ -202,4 +202,4 @@ def _open_rings(path: str | None) -> Rings:
 
 def _point(numbers: Object, rates: dict[str, float | None]) -> Point:
     return Point(numbers.get("ready") or 0, numbers.get("leased") or 0,
-                 rates["enqueued"] or 0, rates["acknowledged"] or 0)
+                 rates["enqueued"] or 0, rates["acknowledged"] or 0, rates["returned"] or 0)

@@ -20,6 +20,8 @@ from weakref import WeakKeyDictionary
 
 from raftnet.client.aio.client import AsyncClient
 from raftnet.client.calls.topics import as_text
+from raftnet.client.values.checks import to_bytes
+from raftnet.client.values.poolfigures import Figures
 from raftnet.client.values.receipts import default_consumer
 from raftnet.client.values.statuses import is_too_old
 from raftnet.errors import RefusedError
@@ -43,6 +45,7 @@ CONSUMERS_SHOWN = 100
 MESSAGES_SHOWN = 10         # of one consumer, and queues too
 BETWEEN_JOBS_S = 10         # an unseen consumer stays busy this long, if its queue is active
 REMEMBERED_S = 30
+_STUCK_S = 3                # a shorter job without a lease has probably ended since its report
 _REMEMBERED_MAX = 10_000    # pairs of a consumer and a queue
 _PREVIEW_BYTES = 120
 _FRESH_S = 0.9              # a little less than the time between two requests of a dashboard
@@ -68,6 +71,7 @@ class Held(NamedTuple):
     queue: bytes
     body: bytes | None = None
     size: int = 0
+    task: str = ""          # only if a pool runs the job without a lease
 
 
 @dataclass(slots=True)
@@ -132,7 +136,10 @@ class Survey:
             for name, queue in active.items()))
         self.rates, self.is_old = rates, is_old
         self.paused = {name for name, queue in counted.items() if queue["paused"]}
-        self.note(now, dict(zip(active, found, strict=True)))
+        readings = dict(zip(active, found, strict=True))
+        if stream.report and stream.report.look.figures:
+            _add_running(readings, stream.report.look.figures, now)
+        self.note(now, readings)
         for column, page in zip(self.left_out, pages, strict=True):
             total = page["all_queues"].get(column) or 0
             read = sum(min(queue[column] or 0, limits[column][name])
@@ -182,6 +189,17 @@ class Survey:
         both.consumers = wider.consumers | {consumer: wider.consumers.get(consumer, {}) | queues
                                             for consumer, queues in self.consumers.items()}
         return both
+
+
+def _add_running(readings: dict[bytes, Reading], figures: Figures, now: float) -> None:
+    """Add the jobs that keep a worker busy without a lease, as after a purge."""
+    known = {(consumer, each.id) for leases, _ in readings.values() for consumer, each in leases}
+    for name, pool, _ in figures.records:
+        queue, consumer = to_bytes(name), Consumer("named", pool.name.encode())
+        for job in pool.running:
+            if (consumer, job.id) not in known and (job.seconds > _STUCK_S or job.state == "lost"):
+                readings.setdefault(queue, ([], Counter()))[0].append(
+                    (consumer, Held(now - job.seconds, job.id, job.attempt, queue, task=job.task)))
 
 
 def shares(counts: dict[bytes, int]) -> dict[bytes, int]:
@@ -286,7 +304,8 @@ def _row(survey: Survey, state: str, consumer: Consumer, queues: dict[bytes, Act
                                     "paused": name in survey.paused} for name in sorted(first)],
         "messages": [{"id": each.id, "attempt": each.attempt, "since": round(each.since, 1),
                       "queue": link_to(each.queue), "text": _preview(each)}
-                     | task_object(each.body or b"") for each in held[:MESSAGES_SHOWN]]}
+                     | ({"task": each.task} if each.task else task_object(each.body or b""))
+                     for each in held[:MESSAGES_SHOWN]]}
 
 
 def _preview(held: Held) -> str | None:

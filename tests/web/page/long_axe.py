@@ -9,6 +9,7 @@ from tests.web.page.browser import Browser, Page
 from tests.web.page.whole import Whole
 
 _VIEWS = ("", "queues", "queues/jobs", "queues/jobs/running", "queues/jobs/dead", "workers",
+          "tasks", "queues/jobs/groups", "queues/jobs/jobs/1",
           "schedules", "cluster", "log", "keys/a%2F/a%2Fb")
 
 

@@ -39,6 +39,15 @@ class RingsTest(unittest.TestCase):
         found.add([(ALL, Point(1, 7, 4, 9))], NOW + 1)
         self.assertEqual(found.line(ALL, STEPS[0], NOW)[-1], Point(5, 7, 3, 4.5))
 
+    def test_failures_are_averaged_over_long_steps(self):
+        found = self.open()
+        for second in range(960):
+            found.add([(ALL, ONE._replace(failed=130 if second >= 480 else 100))], NOW + second)
+        self.assertEqual([found.line(ALL, step, NOW + 959)[-1].failed for step in STEPS],
+                         [130, 130, 115])
+        found.add([(ALL, ONE._replace(failed=1e9))], NOW + 960)
+        self.assertEqual(found.line(ALL, STEPS[0], NOW + 960)[-1].failed, 65_504)
+
     def test_a_restart(self):
         with Rings(self.path) as before:
             before.begin(b"c" * 16)

@@ -12,18 +12,23 @@ const STOP = {
   query: "&running=true",
   effect: "A worker pool stops the job and its children, without a retry. This cannot be undone.",
 };
+const STILL_WAITING = "A workflow only checks its sleep, event or children, and then waits again.";
 export const ACTIONS = {
   ready: [CANCEL],
   scheduled: [action("Run", "Made ready", "promote", "Run now"), CANCEL],
   retrying: [action("Retry", "Made ready", "promote", "Retry now"), CANCEL],
-  waiting: [action("Run", "Made ready", "promote", "Run now"), CANCEL],
+  waiting: [{...action("Run", "Made ready", "promote", "Run now"), caveat: STILL_WAITING}, CANCEL],
   running: [STOP],
   behind: [CANCEL],
+  groups: [CANCEL],
   dead: [
     action("Retry", "Retried", "redrive", "Retry now"),
     action("Delete", "Deleted", "cancel", "Delete", true),
   ],
 };
+// Promoting does not end the wait of a workflow, or of a call that is held until a commit.
+export const actionsFor = (kind, mustWait) =>
+  ACTIONS[kind].filter(({route}) => !mustWait || route !== "promote");
 const EFFECTS = {
   redrive: "Each goes back to the queue in which it failed.",
   promote: "They become ready without waiting until they are due.",
@@ -67,6 +72,8 @@ export async function actOnOne(action, path, id) {
   if (action.isFinal && !(await sure(question))) return;
   try {
     const [skipped] = await send(action, path, [id]);
+    if (skipped === "unknown" && action === STOP)
+      return say(`Message ${id} is no longer in the queue. If a pool still runs it, it stops now.`);
     if (skipped) return say(`Nothing was changed: message ${id} is ${SKIPPED[skipped]}.`, true);
     if (action.route === "redrive") say(`Moved message ${id} back to its queue.`);
     else say(action.isFinal ? `${action.done} message ${id}.` : `Message ${id} is ready now.`);
@@ -114,6 +121,7 @@ function confirm(action, {ids, origins}, {name, noun, scope}) {
         ordinary > 0 &&
         `This includes ${count(ordinary, "message that is not a dead letter", "messages that are not dead letters")}.`,
       action.effect ?? EFFECTS[action.route],
+      action.caveat,
     ]
       .filter(Boolean)
       .map(line => h("span", {class: "sentence-line"}, line)),
@@ -169,5 +177,5 @@ export async function actOnAll(action, url, about, job, redraw) {
   if (problem) notes.push(problem);
   const some = count(done, about.noun);
   const result = action.route === "promote" ? `Made ${some} ready.` : `${action.done} ${some}.`;
-  say([...(sent ? [result] : []), ...notes].join(" "), notes.length > 0);
+  say([...(sent ? [result, action.caveat].filter(Boolean) : []), ...notes].join(" "), notes.length > 0);
 }

@@ -6,6 +6,8 @@ import {clock, isUnnameable} from "./text.js";
 import {open as overview, sentence} from "./overview.js";
 import {open as queues} from "./queues.js";
 import {open as queue} from "./queue.js";
+import {open as job} from "./job.js";
+import {open as tasks} from "./tasks.js";
 import {open as workers} from "./consumers.js";
 import {open as schedules} from "./schedules.js";
 import {open as cluster} from "./cluster.js";
@@ -15,6 +17,7 @@ import {open as keys} from "./keys.js";
 const VIEWS = [
   ["", "Overview", overview],
   ["queues", "Queues", queues],
+  ["tasks", "Tasks", tasks],
   ["workers", "Workers", workers],
   ["schedules", "Schedules", schedules],
   ["cluster", "Cluster", cluster],
@@ -143,7 +146,7 @@ const unnameable = name => ({
     h("p", {class: "empty"}, `Browsers cannot request the name "${name}". Use the command line.`),
 });
 
-let subject = null; // the escaped name of the queue that is shown
+let subject = null; // the path of the queue or job that is shown
 
 // Shows the view for the address. A view with a method `move` is kept if that returns true for the
 // new address. Returns whether only a queue's tab has changed.
@@ -152,13 +155,16 @@ function go() {
   const [path = "", ...rest] = location.hash.replace(/^#\/?/, "").split("/");
   const known = VIEWS.find(([each]) => each === path) || VIEWS[0];
   const queueName = (path === "queues" && rest[0]) || null;
-  const isTab = queueName !== null && queueName === subject;
+  const isJob = queueName !== null && rest[1] === "jobs";
+  const wanted = isJob ? rest.join("/") : queueName;
+  const isTab = wanted !== null && wanted === subject;
   const name = queueName ?? rest.at(-1);
-  const mayStay = known[0] === place && queueName === subject && !isUnnameable(name);
-  [place, subject] = [known[0], queueName];
+  const mayStay = known[0] === place && wanted === subject && !isUnnameable(name);
+  [place, subject] = [known[0], wanted];
   if (!(mayStay && view?.move?.(rest))) {
     view?.end();
-    view = isUnnameable(name) ? unnameable(name) : (queueName ? queue : known[2])(rest, redraw);
+    const open = isJob ? job : queueName ? queue : known[2];
+    view = isUnnameable(name) ? unnameable(name) : open(rest, redraw);
     if (!isTab) draw(main);
     if (moment) view.look(moment);
   }

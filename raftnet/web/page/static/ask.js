@@ -27,9 +27,9 @@ export const outdated = (moment, time) =>
   !isLed(moment) &&
   h("p", {class: "error"}, `Last updated at ${clock(time)}. The cluster has no leader.`);
 
-// Directs a request to the shard that is shown. The list of schedules covers all shards.
+// Directs a request to the shard that is shown, unless it names one or covers all shards.
 export const ofShard = path =>
-  path.startsWith("page/schedules?")
+  /^page\/(schedules|tasks)\?|[?&]shard=/.test(path)
     ? path
     : path + (path.includes("?") ? SHARD_QUERY.replace("?", "&") : SHARD_QUERY);
 

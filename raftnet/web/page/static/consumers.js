@@ -29,7 +29,7 @@ function message(each, now, hasQueues) {
     ),
     h(
       "a",
-      {href: running(each.queue)},
+      {href: each.task ? `#/queues/${each.queue.path}/jobs/${each.id}` : running(each.queue)},
       hasQueues && [name(each.queue.name), " "],
       `#${each.id}`,
     ),

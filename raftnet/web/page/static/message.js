@@ -1,12 +1,14 @@
 // One message in a tab: its body, state and history.
 
 import {h} from "./dom.js";
-import {count, duration, moment as time, name, size} from "./text.js";
+import {get, say} from "./ask.js";
+import {count, duration, moment as time, name, size, visible} from "./text.js";
 
 const span = seconds => duration(Math.max(1, seconds));
 
 // The most important fact about the message in its state.
-function state({due, taken, sent, last}, kind, now) {
+function state({due, taken, sent, last, waits}, kind, now) {
+  if (waits) return visible(waits);
   if (taken) return `running for ${span(now - taken)}`;
   const prefix = kind === "waiting" ? "waiting, " : "";
   if (due) return prefix + (due > now ? `due in ${span(due - now)}` : "due now");
@@ -20,7 +22,7 @@ function facts(message, path) {
   return [
     attempts > 0 && (taken ? `attempt ${attempts}` : count(attempts, "attempt")),
     consumer && [taken ? "consumer " : "last consumer ", name(consumer)],
-    due && `${taken ? "lease expires" : "due"} ${time(due)}`,
+    due && !message.waits && `${taken ? "lease expires" : "due"} ${time(due)}`,
     sent && `enqueued ${time(sent)}`,
     expires && `expires ${time(expires)}`,
     priority > 0 && `priority ${priority}`,
@@ -52,13 +54,6 @@ const step = (event, at, all) =>
     h("p", {class: "text", dir: "auto"}, event.reason),
   );
 
-// Control characters would be invisible, or change the order of the text around them.
-const visible = text =>
-  text.replace(/(?![\n\t])[\p{Cc}\p{Bidi_Control}]/gu, each => {
-    const code = each.charCodeAt(0).toString(16);
-    return code.length > 2 ? `\\u${code.padStart(4, "0")}` : `\\x${code.padStart(2, "0")}`;
-  });
-
 // Frames are not wrapped, so that their markers stay below the code.
 const lines = text =>
   visible(text.trimEnd())
@@ -88,11 +83,23 @@ const traceback = example =>
         ),
   );
 
+// Adds a part of a message to `opened`, or removes it.
+export async function expand(opened, part, {path}, id) {
+  const route = `${part === "traceback" ? "" : "page/"}queues/${path}/messages/${id}`;
+  try {
+    if (part in opened) delete opened[part];
+    else opened[part] = (await get(route))[part];
+  } catch (error) {
+    say(error.message, true);
+  }
+}
+
 // `opened` has the parts that the user has expanded with `toggle`: "text", "history", "traceback".
 export function row(message, {kind, path, now, opened, toggle, buttons, isGone, isLimited}) {
   const {id, last, cut, task} = message;
   const hasRaised = last?.raised || opened.history?.some(event => event.raised);
-  const title = h("b", {}, `#${id}`, task && [" ", name(task)]);
+  const label = h("b", {}, `#${id}`, task && [" ", name(task)]);
+  const title = isLimited ? label : h("a", {href: `#/queues/${path}/jobs/${id}`}, label);
   const reason = kind === "dead" ? "reason final" : "reason";
   const expander = (part, label) =>
     h(

@@ -178,7 +178,7 @@ export function pastPlots(data) {
   const lines = names => Object.entries(names).map(([field, name]) => [name, data[field]]);
   const plots = () => [
     plot("Messages", data, lines({ready: "ready", leased: "running"}), number, controls),
-    plot("Per second", data, lines({in: "in", out: "done"}), rate, controls),
+    plot("Per second", data, lines({in: "in", out: "done", failed: "failed"}), rate, controls),
   ];
   return h("div", {class: "plots"}, plots());
 }

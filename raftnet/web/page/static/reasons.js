@@ -1,4 +1,4 @@
-// The reasons of a queue's dead letters, as filters with counts.
+// The reasons of a queue's dead letters, or its largest groups, as filters with counts.
 
 import {h} from "./dom.js";
 import {clock, name, number} from "./text.js";
@@ -31,19 +31,19 @@ export function reasonList(choose) {
         h("b", {}, number(some)),
       ),
     );
-  return (summary, error, chosen) => {
+  return (summary, error, chosen, areGroups) => {
     shown = summary ? steady(summary.groups, shown, chosen) : [];
     const about = text => h("p", {class: "about"}, text);
     return h(
       "div",
       {key: "reasons", class: "reasons", role: "group", "aria-labelledby": "reasons-title"},
-      h("h3", {id: "reasons-title"}, "Reasons"),
+      h("h3", {id: "reasons-title"}, areGroups ? "Largest groups" : "Reasons"),
       summary
         ? [
             h(
               "ul",
               {},
-              button(null, "All reasons", summary.count, chosen),
+              !areGroups && button(null, "All reasons", summary.count, chosen),
               shown.map(each => button(each, each.label, each.count, chosen)),
             ),
             summary.others > 0 && about(`${number(summary.others)} more have other reasons.`),

@@ -1,11 +1,12 @@
 // A queue's messages: a tab for each state, with search, paging and actions.
 
 import {h} from "./dom.js";
-import {ACTIONS, actOnAll, actOnOne} from "./actions.js";
-import {act, feed, get, say, sure} from "./ask.js";
+import {actionsFor, actOnAll, actOnOne} from "./actions.js";
+import {act, feed, sure} from "./ask.js";
 import {listing} from "./listing.js";
-import {row} from "./message.js";
+import {expand, row} from "./message.js";
 import {reasonList, storage} from "./reasons.js";
+import {search as searchAll} from "./search.js";
 import {clock, count, figure, number} from "./text.js";
 
 // The title, the text for an empty tab, and an explanation.
@@ -33,6 +34,7 @@ const TABS = {
     "No dead letters. Messages that fail too often appear here.",
     "Dead letters, in the order of delivery.",
   ],
+  groups: ["Groups", "No message has a group.", "The messages of one group, in all states."],
 };
 const TYPING_MS = 200;
 const TOUCH_MS = 10000; // a finger does not hover, so rows stay for this long after a touch
@@ -41,6 +43,7 @@ const TOUCH_MS = 10000; // a finger does not hover, so rows stay for this long a
 export function tabs(path, wanted, redraw, changed) {
   const api = `page/queues/${path}`;
   const list = listing(redraw);
+  const others = searchAll(redraw, async () => [{path, name: found.name}]);
   const opened = new Map(), // by id: the parts of a message that are expanded
     outcomes = new Map(); // by id: the `text` and the `time` of an action's result
   let tab = Object.hasOwn(TABS, wanted ?? "") ? wanted : "ready",
@@ -55,24 +58,35 @@ export function tabs(path, wanted, redraw, changed) {
     touched = -Infinity,
     job = null, // a bulk action
     hasBehind = false,
+    hasGroups = false,
     hasWaiting = false,
     holdsDead = false;
 
   // The ready messages of a dead-letter queue are shown like a Dead tab.
   const kind = () => (tab === "ready" && holdsDead ? "dead" : tab);
   const source = () => `tab=${tab}${isOwn ? `&origin=${found.path}` : ""}`;
-  const query = () => `${source()}&${new URLSearchParams({find, reason: reason?.key ?? ""})}`;
+  const query = () =>
+    tab === "groups"
+      ? `${source()}&group=${reason?.key}&${new URLSearchParams({find})}`
+      : `${source()}&${new URLSearchParams({find, reason: reason?.key ?? ""})}`;
+  const hasList = () => tab !== "groups" || reason !== null;
   const reasons = reasonList(group => {
     reason = group;
     redraw();
   });
 
   function ask() {
-    list.ask(`${api}/messages?${query()}`, Boolean(find));
-    const url = kind() === "dead" && !found.limited && `${api}/reasons?${source()}`;
-    if (url === (summary?.url ?? false)) return;
-    summary?.end();
-    summary = url ? Object.assign(feed(url, redraw), {url}) : null;
+    const url =
+      tab === "groups"
+        ? `${api}/groups`
+        : kind() === "dead" && !found.limited && `${api}/reasons?${source()}`;
+    if (url !== (summary?.url ?? false)) {
+      summary?.end();
+      summary = url ? Object.assign(feed(url, redraw), {url}) : null;
+    }
+    if (tab === "groups") reason ??= summary.data?.groups[0] ?? null;
+    if (hasList()) list.ask(`${api}/messages?${query()}`, Boolean(find));
+    others.ask(tab === "groups" ? "" : find, tab);
   }
 
   // Changes the address without opening the view again, so that the focus and the search stay.
@@ -117,7 +131,8 @@ export function tabs(path, wanted, redraw, changed) {
 
   async function all(action) {
     const url = query(),
-      noun = kind() === "dead" ? "dead letter" : `${tab === "behind" ? "held-back" : tab} message`;
+      nouns = {dead: "dead letter", behind: "held-back message", groups: "message"},
+      noun = nouns[kind()] ?? `${tab} message`;
     if (found.limited) {
       const [{queue}, some] = [shown, found.tabs[tab]];
       const title = `Retry ${count(some, noun)}?`,
@@ -128,7 +143,9 @@ export function tabs(path, wanted, redraw, changed) {
       });
     } else {
       const filters = [
-        reason && `the reason "${reason.label}"${reason.merged ? " in any variant" : ""}`,
+        reason &&
+          `the ${tab === "groups" ? "group" : "reason"} "${reason.label}"` +
+            (reason.merged ? " in any variant" : ""),
         find && `a match for "${find}"`,
       ].filter(Boolean);
       const scope = filters.length
@@ -139,7 +156,8 @@ export function tabs(path, wanted, redraw, changed) {
       await actOnAll(action, `${api}/ids?${url}`, {name: found.name, noun, scope}, job, redraw);
       job = null;
       if (!its.isConfirmed) return redraw();
-      if (!its.isStopped && url === query()) reason = null; // the group is empty now
+      // No message has that reason now. Another group is not chosen, to prevent a wrong click.
+      if (!its.isStopped && url === query() && tab !== "groups") reason = null;
     }
     list.again(true);
     refresh();
@@ -147,13 +165,7 @@ export function tabs(path, wanted, redraw, changed) {
 
   async function toggle(id, part) {
     const parts = opened.get(id) ?? {};
-    const route = `${part === "traceback" ? "" : "page/"}queues/${shown.queue.path}/messages/${id}`;
-    try {
-      if (part in parts) delete parts[part];
-      else parts[part] = (await get(route))[part];
-    } catch (error) {
-      say(error.message, true);
-    }
+    await expand(parts, part, shown.queue, id);
     if (Object.keys(parts).length) opened.set(id, parts);
     else opened.delete(id);
     redraw();
@@ -211,7 +223,7 @@ export function tabs(path, wanted, redraw, changed) {
         now,
         opened: opened.get(id) ?? {},
         toggle: part => toggle(id, part),
-        buttons: gone || ACTIONS[shown.kind].map(button),
+        buttons: gone || actionsFor(shown.kind, message.waits).map(button),
         isGone: gone,
         isLimited: found.limited,
       });
@@ -261,6 +273,7 @@ export function tabs(path, wanted, redraw, changed) {
 
   function tools(canAct) {
     const some = selected();
+    const areWorkflows = list.page?.messages.length && list.page.messages.every(it => it.waits);
     const isReady = some !== 0 && !list.isNew && !list.error && typed.trim() === find;
     const button = action =>
       h(
@@ -288,7 +301,7 @@ export function tabs(path, wanted, redraw, changed) {
         value: typed,
         oninput: search,
       }),
-      h("p", {class: "actions"}, ACTIONS[kind()].map(button)),
+      h("p", {class: "actions"}, actionsFor(kind(), areWorkflows).map(button)),
     );
   }
 
@@ -392,14 +405,14 @@ export function tabs(path, wanted, redraw, changed) {
       "nav",
       {class: "tabs", "aria-label": "Messages by state"},
       Object.entries(TABS)
-        .filter(([key]) => ({waiting: hasWaiting, behind: hasBehind})[key] ?? true)
+        .filter(([key]) => ({waiting: hasWaiting, behind: hasBehind, groups: hasGroups})[key] ?? true)
         .filter(([key]) => key !== "dead" || found.dead !== null)
         .map(([key, [title]]) =>
           link(
             key,
             {key, class: `tab-${key}`, "aria-current": key === tab ? "page" : null},
             `${title} `,
-            figure(found.tabs[key]),
+            key === "groups" ? found.groups > 0 && figure(found.groups) : figure(found.tabs[key]),
           ),
         ),
     );
@@ -410,6 +423,7 @@ export function tabs(path, wanted, redraw, changed) {
     found = details;
     if (tab === "dead" && !found.dead) tab = "ready";
     hasBehind ||= found.behind > 0 || tab === "behind"; // stays true, so that the tabs do not jump
+    hasGroups ||= found.groups > 0 || tab === "groups" || !!shown?.messages.some(it => it.group);
     hasWaiting ||= found.tabs.waiting > 0 || tab === "waiting";
     holdsDead = found.holds_dead || (holdsDead && !found.ready);
     ask();
@@ -445,9 +459,14 @@ export function tabs(path, wanted, redraw, changed) {
       h(
         "div",
         {class: "panel"},
-        summary && (found.tabs[tab] > 0 || reason) && reasons(summary.data, summary.error, reason),
-        h("div", {key: "list", class: "list"}, tools(canAct), results(now, canAct)),
+        summary &&
+          (found.tabs[tab] > 0 || reason) &&
+          reasons(summary.data, summary.error, reason, tab === "groups"),
+        hasList()
+          ? h("div", {key: "list", class: "list"}, tools(canAct), results(now, canAct))
+          : h("p", {class: "empty"}, summary.error || (summary.data ? TABS[tab][1] : "Counting …")),
       ),
+      others.draw("Matches in other states", "There are none."),
     );
   }
 
@@ -463,6 +482,7 @@ export function tabs(path, wanted, redraw, changed) {
     // A bulk action that was confirmed continues in another view.
     end: () => {
       list.end();
+      others.end();
       summary?.end();
       if (job && !job.isConfirmed) job.isStopped = true;
     },

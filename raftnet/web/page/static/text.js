@@ -40,6 +40,13 @@ export function duration(seconds) {
   }
 }
 
+// A duration with two digits, so that short ones can be compared.
+export function precise(seconds) {
+  if (seconds === null) return "–";
+  const short = Number((seconds < 1 ? 1000 * seconds : seconds).toPrecision(2));
+  return seconds < 10 ? `${short} ${seconds < 1 ? "ms" : "s"}` : duration(seconds);
+}
+
 export function size(bytes) {
   if (bytes === null || bytes === undefined) return "–";
   if (bytes < 1000) return count(bytes, "byte");
@@ -69,6 +76,13 @@ export const readable = path =>
 // A name may be in any script and as long as it likes: it never changes the order of what is
 // around it.
 export const name = text => h("bdi", {class: "name", title: text}, text);
+
+// Control characters would be invisible, or change the order of the text around them.
+export const visible = text =>
+  text.replace(/(?![\n\t])[\p{Cc}\p{Bidi_Control}]/gu, each => {
+    const code = each.charCodeAt(0).toString(16);
+    return code.length > 2 ? `\\u${code.padStart(4, "0")}` : `\\x${code.padStart(2, "0")}`;
+  });
 
 export const pausedMark = ({paused}) =>
   paused && h("span", {class: "paused", title: "This queue delivers no messages"}, "paused");

@@ -1,0 +1,35 @@
+"""The samples of the metrics about tasks. A restarted pool has a new label, so no counter falls."""
+
+from collections import Counter
+from collections.abc import Iterator
+from itertools import accumulate
+
+from raftnet.client.values.checks import to_bytes
+from raftnet.client.values.poolfigures import EDGES_S, Record
+from raftnet.web.metrics.format import Buckets, Sample, label_of, pairs
+
+_SHOWN = slice(20, 161, 10)     # two edges for each power of ten, from 1 ms to 10,000 s
+
+
+def _labels(record: Record, task: str) -> str:
+    return pairs(queue=label_of(to_bytes(record.queue)), task=task,
+                 pool=f"{record.pool.name}/{record.pool.id}")
+
+
+def attempts(record: Record) -> Iterator[Sample]:
+    for task, figures in record.tasks.items():
+        for outcome, count in figures.outcomes.items():
+            yield f"{_labels(record, task)},{pairs(outcome=outcome)}", count
+
+
+def durations(record: Record) -> Iterator[Sample]:
+    for task, figures in record.tasks.items():
+        below = list(accumulate(figures.durations.get(at, 0) for at in range(len(EDGES_S))))
+        yield _labels(record, task), Buckets(EDGES_S[_SHOWN], below[_SHOWN], figures.total_s,
+                                             below[-1])
+
+
+def running(record: Record) -> Iterator[Sample]:
+    counts = Counter(job.task for job in record.pool.running)
+    for task in sorted({*record.tasks, *counts}):
+        yield _labels(record, task), counts[task]

@@ -1,0 +1,63 @@
+"""The data and route for the view of one job, which may be on any shard."""
+
+import asyncio
+import time
+
+from raftnet.client.calls.jobdetails import Details, details
+from raftnet.client.running import perform
+from raftnet.client.values.checks import to_bytes
+from raftnet.client.values.storedsteps import JobKeys
+from raftnet.client.values.timelines import excerpt
+from raftnet.report.jobtexts import status_text, step_text
+from raftnet.report.jsonforms import Object, printable
+from raftnet.web.api import answers
+from raftnet.web.api.call import Call
+from raftnet.web.api.envelopes import without_envelope
+from raftnet.web.api.parameters import read_id
+from raftnet.web.http.messages import Problem, Response
+from raftnet.web.page.messagelist import Clock, message_object, tab_of
+from raftnet.web.page.queues import link_to
+from raftnet.web.page.queueview import dead_queue
+from raftnet.web.page.routing import page_route
+
+_LIMIT_S = 10.0
+_RESULT_SHOWN = 10_000      # characters
+
+
+async def get_job(call: Call) -> Response:
+    """Return a job's message or stored result, its parent and its steps."""
+    try:
+        async with asyncio.timeout(_LIMIT_S):
+            return answers.document(
+                await _job(call, read_id(call.names["id"].decode(errors="replace"))))
+    except TimeoutError:
+        raise Problem(503, "This job cannot be read, because the leader of its queue does not "
+                      "answer. Retrying automatically.") from None
+
+
+async def _job(call: Call, id: int) -> Object:
+    def link(name: str) -> Object:
+        return link_to(to_bytes(name)) | {"shard": call.client.shard_of(name)}
+
+    queue = call.queue
+    now_ms, page = await queue.inspect(1, id=id)
+    if not page and (dead := dead_queue(call, call.names["queue"], await queue.describe())):
+        queue, (now_ms, page) = dead, await dead.inspect(1, id=id)
+    message, now = next(iter(page), None), time.time()
+    found: Details = await perform(
+        call.client, lambda _: details(JobKeys(call.queue.name, id), message, now))
+    return {
+        "queue": link(call.queue.name), "stored_in": link(queue.name), "now": now,
+        "message": message and message_object(without_envelope(message), Clock(now_ms)),
+        "state": found.outcome.state if message is None else
+        "dead" if message.origin else tab_of(message),
+        "status": status_text(message, now_ms, found, now), "held": found.is_held,
+        "result": excerpt(printable(found.outcome.data), _RESULT_SHOWN), "progress": found.progress,
+        "parent": found.parent and {"queue": link(found.parent.queue), "id": found.parent.id},
+        "omitted": found.omitted, "missing": found.gaps,
+        "steps": [step | {"text": step_text(step, now), "children": [
+            child | ({"queue": link(child["queue"])} if "id" in child else {})
+            for child in step.get("children", ())]} for step in found.steps]}
+
+
+ROUTES = (page_route("/page/queues/{queue}/jobs/{id}", get_job),)

@@ -1,0 +1,167 @@
+// The Tasks view: each task's figures, the running jobs, and a search, for all shards.
+
+import {h} from "./dom.js";
+import {ACTIONS, actOnOne} from "./actions.js";
+import {command, feed, get} from "./ask.js";
+import {address, missing, table} from "./parts.js";
+import {search} from "./search.js";
+import {duration, encode, figure, name, number, precise, visible} from "./text.js";
+
+const SHOWN = 200;
+const COLUMNS = [
+  ["task", "Task"],
+  ["queue", "Queue"],
+  ["per_minute", "Per minute", figure],
+  ["running", "Running", figure],
+  ["done", "Done", figure],
+  ["failed", "Failed", figure],
+  ["median_s", "Median", precise],
+  ["p95_s", "95th percentile", precise],
+];
+const STATES = {stopping: "stopping", lost: "its message was removed, or its lease has expired"};
+
+const taskRow = each => ({
+  key: `${each.queue.path}/${each.task}`,
+  cells: [
+    [
+      name(visible(each.task)),
+      each.failing && [" ", h("span", {class: "paused"}, "failing")],
+      each.reason && h("p", {class: "about", dir: "auto"}, visible(each.reason)),
+    ],
+    h("a", {href: address(each.queue, each.failing ? "retrying" : "ready")}, name(each.queue.name)),
+    ...COLUMNS.slice(2).map(([field, , show]) => show(each[field])),
+  ],
+});
+
+const jobRow = (each, canAct) => ({
+  key: `${each.queue.path}/${each.id}/${each.attempt}`,
+  cells: [
+    [
+      h("a", {href: address(each.queue, `jobs/${each.id}`)}, `#${each.id} `, name(each.task)),
+      each.state !== "running" && h("p", {class: "about bound"}, STATES[each.state]),
+    ],
+    name(each.queue.name),
+    name(each.pool),
+    [duration(Math.max(1, each.seconds)), each.attempt > 1 && `, attempt ${each.attempt}`],
+    each.progress && h("code", {dir: "auto"}, visible(each.progress)),
+    h(
+      "button",
+      {
+        class: "danger",
+        disabled: !canAct || each.state === "stopping",
+        "aria-label": `Stop: job ${each.id}`,
+        onclick: () => actOnOne(ACTIONS.running[0], each.queue.path, each.id),
+      },
+      "Stop",
+    ),
+  ],
+});
+
+const showRunning = () => document.querySelector(".running-jobs")?.scrollIntoView();
+
+export function open(_, redraw) {
+  let find = "",
+    order = "task",
+    running = [];
+  const list = feed("page/tasks?find=", redraw);
+  const jobs = search(redraw, async () => {
+    const [served, {queues}] = await Promise.all([get("page/tasks?find="), get("page/queues")]);
+    const others = queues.filter(({path}) => !served.queues.some(each => each.path === path));
+    return [...served.queues, ...others];
+  });
+  const sort = field => {
+    order = field;
+    redraw();
+  };
+  const compare = (a, b) =>
+    order === "task"
+      ? b.failing - a.failing || a.task.localeCompare(b.task)
+      : order === "queue"
+        ? a.queue.name.localeCompare(b.queue.name)
+        : b[order] - a[order];
+  const heads = () =>
+    COLUMNS.map(([field, title, isNumber]) => ({
+      title,
+      isNumber,
+      sorted: field === order && (isNumber ? "descending" : "ascending"),
+      onclick: () => sort(field),
+    }));
+  const more = some =>
+    some > 0 && h("p", {class: "more"}, `and ${number(some)} more: use the search`);
+
+  function content(data, moment, canAct) {
+    // A Stop button must not move under the pointer.
+    if (!document.querySelector(".running-jobs tbody:hover")) running = data.running;
+    if (!data.queues.length && data.missing.length) return null;
+    if (!data.queues.length)
+      return h(
+        "div",
+        {class: "empty"},
+        h("p", {}, "No pool has reported an app in the last hour. To start one, run:"),
+        command(`${moment.program} work jobs:app`),
+      );
+    return [
+      data.tasks.length > 0 && [
+        table("tasks", heads(), [...data.tasks].sort(compare).slice(0, SHOWN).map(taskRow)),
+        more(data.tasks.length - SHOWN),
+        h(
+          "p",
+          {class: "about footnote"},
+          "The numbers count attempts, summed over the pools of the last hour since each started.",
+        ),
+      ],
+      (running.length > 0 || !find) && h("h2", {}, "Running jobs"),
+      running.length > 0
+        ? table(
+            "running-jobs",
+            ["Job", "Queue", "Pool", "Time", "Progress", "Action"].map(title => ({title})),
+            running.map(each => jobRow(each, canAct)),
+          )
+        : !find && h("p", {class: "empty"}, "No pool reports a running job."),
+      more(data.more),
+    ];
+  }
+
+  const summary = ({pools, busy, slots}) =>
+    h(
+      "dl",
+      {class: "figures"},
+      Object.entries({pool: pools, "running job": busy, "free slot": Math.max(0, slots - busy)}).map(
+        ([noun, value]) =>
+          h("div", {}, h("dt", {}, noun, value !== 1 && "s"), h("dd", {}, figure(value))),
+      ),
+    );
+
+  return {
+    title: "Tasks",
+    look: () => list.isBusy() || list.again(), // the moment tells nothing about other shards
+    end: () => [list, jobs].forEach(part => part.end()),
+    draw: (moment, canAct) => [
+      h("h1", {}, "Tasks"),
+      list.data && summary(list.data),
+      h(
+        "div",
+        {class: "tools job-search"},
+        h("input", {
+          type: "search",
+          id: "search",
+          placeholder: "Task, job id, argument or reason ( / )",
+          dir: "auto",
+          "aria-label": "Search by task, job id, argument or reason",
+          oninput: event => {
+            find = event.target.value.trim();
+            list.ask(`page/tasks?find=${encode(find)}`);
+            jobs.ask(find);
+          },
+        }),
+        list.data?.running.length > 0 &&
+          h("button", {class: "plain", onclick: showRunning}, "Go to the running jobs"),
+      ),
+      list.error
+        ? h("p", {class: "error", role: "alert"}, list.error)
+        : !list.data && h("p", {class: "empty"}, "Loading …"),
+      list.data && [missing(list.data), content(list.data, moment, canAct)],
+      jobs.draw("Matching jobs", "No job matches in the queues of pools, or in the 100 longest."),
+    ],
+  };
+}

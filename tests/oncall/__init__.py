@@ -1,0 +1,1 @@
+"""The views of tasks, workflows and groups (docs/oncall.md)."""

@@ -1,0 +1,162 @@
+"""A pool's figures, from its jobs to the findings, in virtual time."""
+
+import asyncio
+import json
+import random
+import unittest
+from unittest import mock
+
+from raftnet.client.values.endings import ACK, Ending
+from raftnet.client.values.poolfigures import Figures, decode
+from raftnet.client.values.receipts import LeasedMessage
+from raftnet.client.workers.core.core import PoolCore
+from raftnet.client.workers.core.jobs import FINISHED, Job, Settings
+from raftnet.client.workers.pool.publishing import CHANGED_S, TASKS_MAX, Publisher
+from raftnet.errors import ErrorCode, RefusedError
+from raftnet.report import taskviews
+from raftnet.wire.queueresults import Outcome
+
+
+class FiguresTest(unittest.IsolatedAsyncioTestCase):
+    async def asyncSetUp(self):
+        asyncio.get_running_loop().set_debug(False)
+        self.start(has_app=True)
+
+    def start(self, has_app):
+        self.now, self.keys, self.writes, self.is_full = 0, {}, [], False
+        cluster = mock.Mock(try_once=self.write, shard_of=lambda _: 1)
+        core = PoolCore(Settings(["shop", "a", "b"], 1, 1, 1, 30, None, False, 8), cluster)
+        self.publisher = Publisher(core, cluster, lambda: self.now)
+        self.publisher.start(has_app)
+        self.publisher.abandon()        # the test ticks
+
+    async def write(self, call):
+        if self.is_full:
+            raise RefusedError(ErrorCode.FULL, "full")
+        self.writes.append(self.now)
+        self.keys |= {put["put"]: (put["value"], self.now) for put in call.keywords["operations"]}
+
+    def end(self, count=1, reason="", task="mail", body=b"{}", **fields):
+        message = LeasedMessage(1, body, 1, 1, None)
+        message.queue, message.group = "shop", "group"
+        self.publisher.add([Job(message, FINISHED, task=task, started=0, outcome=Outcome.DONE,
+                                ending=Ending("nack", None, reason) if reason else ACK,
+                                **fields)] * count)
+
+    async def run_for(self, seconds, done=0, failed=0, reason="KeyError: 1 (a.py:1)"):
+        for _ in range(0, seconds, CHANGED_S):
+            self.end(done)
+            self.end(failed, reason)
+            self.now += CHANGED_S
+            self.publisher.tick(self.now)
+            await asyncio.sleep(0)
+
+    def figures(self):
+        return Figures([decode(key, value, self.now - at)
+                        for key, (value, at) in self.keys.items()])
+
+    def findings(self):
+        return "".join(f"{each.subject()}: {each.facts}"
+                       for each in taskviews.failures(self.figures()))
+
+    async def test_a_bad_deploy_and_its_fix_show_within_a_minute(self):
+        await self.run_for(120, done=500)
+        await self.run_for(40, failed=1)
+        self.assertRegex(self.findings(), r"task mail in queue shop: (\d+) of \1 .*KeyError")
+        await self.run_for(40, done=1)
+        self.assertEqual(self.findings(), "")
+
+    async def test_occasional_failures_and_retries_are_no_finding(self):
+        self.end(4, "OSError")
+        self.end(100, "later", task="poll", is_requested=True)
+        for _ in range(60):
+            await self.run_for(2)
+            self.assertEqual(self.findings(), "")
+            await self.run_for(2, done=9, failed=3)
+
+    async def test_a_scheduled_job_is_reported_throughout_its_backoff(self):
+        for attempt in range(1, 13):
+            self.end(1, "OSError", body=b'{"task": "mail", "tick": "1800000000"}')
+            await self.run_for(min(2 ** attempt, 600))
+            self.assertEqual("ticks of a schedule wait" in self.findings(), attempt >= 5)
+        await self.run_for(400)
+        self.assertEqual(self.findings(), "")
+
+    async def test_many_rare_tasks_make_a_finding_about_their_queue(self):
+        for task in "abcde":
+            self.end(1, "OSError", task)
+        await self.run_for(2)
+        self.assertRegex(self.findings(), "^queue shop: 5 of 5")
+
+    async def test_the_commonest_reason_is_recent_and_covers_its_variants(self):
+        await self.run_for(2, failed=1000, reason="OSError")
+        await self.run_for(300)
+        for number in range(9):
+            self.end(1, f"KeyError: {number} (a.py:1)")
+        await self.run_for(2, failed=4, reason="OSError")
+        self.assertIn("KeyError", self.findings())
+
+    async def test_percentiles_follow_a_change(self):
+        for scale in 0.001, 0.001, 1, 1:
+            await self.run_for(1802)
+            for duration in range(1, 101):
+                self.end(duration_s=scale * duration)
+        await self.run_for(2)
+        (row,) = taskviews.task_rows(self.figures())
+        self.assertEqual((row["done"], row["per_minute"]), (400, 100))
+        self.assertAlmostEqual(row["median_s"], 50, delta=3)
+        self.assertAlmostEqual(row["p95_s"], 95, delta=6)
+
+    async def test_the_number_of_rows_is_limited(self):
+        for number in range(2 * TASKS_MAX):
+            self.end(task=str(number))
+        await self.run_for(2)
+        self.assertEqual(sorted(row["done"] for row in taskviews.task_rows(self.figures())),
+                         [1] * TASKS_MAX + [TASKS_MAX])
+
+    async def test_an_idle_pool_writes_its_queues_together(self):
+        await self.run_for(4, done=1)
+        await self.run_for(90)
+        self.assertEqual(self.writes, [2, 4, 30, 60, 90])
+
+    async def test_refused_writes_lose_no_count(self):
+        await self.run_for(2, done=1)
+        self.is_full = True
+        await self.run_for(60, done=1)
+        self.assertIn("figures of 1 pool", taskviews.missing(self.figures())[0])
+        self.is_full = False
+        await self.run_for(10)
+        self.assertEqual(taskviews.missing(self.figures()), [])
+        self.assertEqual(taskviews.task_rows(self.figures())[0]["done"], 31)
+
+    async def test_a_plain_function_is_published_only_in_trouble(self):
+        self.start(has_app=False)
+        self.end(9, task="")
+        await self.run_for(60)
+        self.assertEqual(self.writes, [])
+        self.end(5, "OSError", task="")
+        await self.run_for(2)
+        self.assertRegex(self.findings(), "^queue shop: 5 of 5")
+
+    async def test_foreign_values_break_no_view(self):
+        await self.run_for(2, done=1, failed=9)
+        (key,) = (key for key in self.keys if key.startswith(b"shop"))
+        chance, decoded = random.Random(1), 0
+        for _ in range(1000):
+            value = json.loads(self.keys[key][0]) | {"running": [[1, "t", 1, 1.0, "running"]]}
+            damage(value, chance)
+            if record := decode(key, json.dumps(value).encode(), 1):
+                figures, decoded = Figures([record]), decoded + 1
+                json.dumps([taskviews.task_rows(figures), taskviews.running_rows(figures),
+                            [each.facts for each in taskviews.failures(figures)]],
+                           allow_nan=False, ensure_ascii=False).encode()
+        self.assertIn(decoded, range(50, 950))
+
+
+def damage(value, chance):
+    """Replace a random part of a JSON value."""
+    place = chance.choice(list(value) if type(value) is dict else range(len(value)))
+    if type(value[place]) in (dict, list) and value[place] and chance.random() < 0.8:
+        damage(value[place], chance)
+    else:
+        value[place] = chance.choice([None, 0, -1, 10**18, 10**400, float("nan"), "\ud800", [], {}])
