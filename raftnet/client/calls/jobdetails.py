@@ -112,7 +112,7 @@ def progress_of(jobs: list[JobKeys], local: str | None = None) -> Steps[dict[Job
 def _read_keys(names: Iterable[str], local: str | None) -> Steps[dict[bytes, bytes]]:
     """Return the start of the values of keys that end in an id. Neighbours share a request."""
     wanted = {key for key in map(to_bytes, names) if len(key) < 256}
-    ordered, found, at = sorted(wanted), {}, 0
+    ordered, found, at = sorted(wanted), dict[bytes, bytes](), 0
     while at < len(ordered):
         folder, _, id = ordered[at].rpartition(b"/")
         end = bisect_right(ordered, b"%b/%d" % (folder, min(
@@ -146,7 +146,7 @@ def _read_children(parent: JobKeys, entry: Entries, gaps: list[str],
         listed |= {JobKeys(queue, each.id): each for each in page}
         if page.after and len(page) < min(page.counts.retrying, len(tasks)):
             gaps.append("there are too many delayed messages to find all retrying children")
-    counts, failing, others = Counter[str](), [], []
+    counts, failing, others = Counter[str](), list[Any](), list[Any]()
     for child, (state, data) in outcomes.items():
         if message := state == "pending" and listed.get(child):
             reason = "" if message.waiting else JobProgress.of(message, 0).reason

@@ -8,7 +8,7 @@ import json
 import math
 import re
 from collections import Counter
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import accumulate
 from typing import Any, NamedTuple
 
@@ -149,8 +149,7 @@ class Figures:
         """Return each pool once, with all of its queues."""
         found: dict[str, PoolInfo] = {}
         for queue, part, _ in sorted(self.records, key=lambda each: (each.pool.state, each.queue)):
-            pool = found.setdefault(part.id, PoolInfo(
-                **vars(part) | {"queues": [], "busy": 0, "running": []}))
+            pool = found.setdefault(part.id, replace(part, queues=[], busy=0, running=[]))
             pool.queues.append(queue)
             pool.busy += part.busy
             pool.running += part.running

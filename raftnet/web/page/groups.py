@@ -21,7 +21,7 @@ async def get_groups(call: Call) -> Response:
     """Return the largest groups, in the form of the reasons of dead letters."""
     stream, name = stream_of(call), call.names["queue"]
     leader, counts = await stream.leader(), _COUNTS.setdefault(stream, {})
-    count = counts[name] = counts.pop(name, None) or SharedRead()
+    count = counts[name] = counts.pop(name, SharedRead())      # the most recently used is last
     if len(counts) > _QUEUES_MAX:
         del counts[next(iter(counts))]
     found = await count.get(lambda: perform(call.client, lambda _: largest_groups(leader, name)),
