@@ -274,7 +274,7 @@ class ResumptionTest(unittest.TestCase):
 
     def test_interrupted_while_it_begins(self):
         # the signal comes while modules are read, and once more while the parsers are built
-        for place in ("raftnet.cli.commandline", "raftnet.cli.display.messagelines", "gettext"):
+        for place in ("raftnet.cli.commandline", "raftnet.report.textrows", "gettext"):
             code = ("import builtins, os, runpy, signal, sys\n"
                     "real = builtins.__import__\n"
                     "def reading(name, *rest):\n"
