@@ -31,8 +31,8 @@ class OnePlaceTest(unittest.TestCase):
         self.assertEqual(client.queue("jobs.dead").size().messages, JOBS)
         _figures, (key, version, value) = client.kv_list()
         with client.watch(prefix=key, from_index=index) as events:
-            puts = (event for event in events if event.key == key)
-            writes = next(count for count, event in enumerate(puts, 1) if event.version == version)
+            writes, last = next(each for each in enumerate(events, 1) if each[1].version == version)
+        self.assertFalse(last.listed)       # so the watch has seen every write
         self.assertRegex(key, b"^jobs/tracebacks/")
         self.assertRegex(value, rb"ValueError: order \d+\n$")
         self.assertLessEqual(writes, 1 + took_s // 60)
