@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Self, TypeVar, Unpack
 from uuid import UUID
 
 from raftnet.client import MalformedError
+from raftnet.client.core.coroutines import mark_as_async
 from raftnet.client.values.checks import milliseconds, queue_name, tag_text
 from raftnet.tasks import headers, sending
 from raftnet.tasks.calls import Call, Options
@@ -85,6 +86,7 @@ class Task(BaseTask[Parameters, Result]):
 class AsyncTask(BaseTask[Parameters, Result]):
     """An async function that workers can run. Calling it is an ordinary call."""
 
+    @mark_as_async
     def __call__(self, /, *args: Parameters.args,
                  **kwargs: Parameters.kwargs) -> Coroutine[Any, Any, Result]:
         return self.function(*args, **kwargs)

@@ -187,7 +187,7 @@ class WordsTest(unittest.TestCase):
 
     def test_help_says_what_is_awaited(self) -> None:
         text = pydoc.plain(pydoc.render_doc(AsyncQueue))
-        self.assertRegex(text, r"(?s)lease\(.*?\) -> .*?Awaitable\[list\[.*?AsyncLeasedMessage\]\]")
+        self.assertRegex(text, r"async lease\([^()]*\) -> list\[\S*AsyncLeasedMessage\]")
         self.assertRegex(text, r"dequeue_pieces\([^()]*\) -> .*AsyncIterator\[list\[")
         for face in (AsyncClient, AsyncLock, AsyncLeasedMessage, AsyncQueue):
             self.assertNotRegex(pydoc.plain(pydoc.render_doc(face)), r" at 0x")

@@ -9,7 +9,7 @@ import asyncio
 import functools
 import inspect
 import types
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from typing import (
     Any,
     Concatenate,
@@ -23,6 +23,7 @@ from typing import (
 
 from raftnet.client.admin.changes import Progress
 from raftnet.client.client import Client
+from raftnet.client.core.coroutines import mark_as_async
 
 Parameters = ParamSpec("Parameters")
 Result = TypeVar("Result")
@@ -48,7 +49,7 @@ def awaited(method: Callable[Concatenate[Any, Parameters], Any], returns: type[O
 
 def awaited(method: Any, returns: Any = None) -> Any:
     """Adapt a method that returns `self._perform(...)`. `returns` overrides its result type."""
-    return _typed(method, Awaitable, returns or method.__annotations__["return"])
+    return mark_as_async(_typed(method, returns or method.__annotations__["return"]))
 
 
 @overload
@@ -63,16 +64,17 @@ def iterated(method: Callable[Concatenate[Any, Parameters], Any], returns: type[
 
 def iterated(method: Any, returns: Any = None) -> Any:
     """Adapt a method that returns `self._iterate(...)`."""
-    return _typed(method, AsyncIterator, returns or get_args(method.__annotations__["return"])[0])
+    item = returns or get_args(method.__annotations__["return"])[0]
+    return _typed(method, types.GenericAlias(AsyncIterator, item))
 
 
-def _typed(method: Any, kind: Any, result: Any) -> Any:
-    """Return a copy of the method with the return annotation kind[result]."""
+def _typed(method: Any, returns: Any) -> Any:
+    """Return a copy of the method with this return annotation."""
     function = types.FunctionType(method.__code__, method.__globals__, method.__name__,
                                   method.__defaults__, method.__closure__)
     function.__kwdefaults__ = method.__kwdefaults__
     function.__doc__, function.__qualname__ = method.__doc__, method.__qualname__
-    function.__annotations__ = method.__annotations__ | {"return": kind[result]}
+    function.__annotations__ = method.__annotations__ | {"return": returns}
     return function
 
 

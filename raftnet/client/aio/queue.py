@@ -39,7 +39,7 @@ class AsyncQueue:
     as a whole          configure, pause, unpause, purge, redrive, delete
     topics, schedules   subscribe, unsubscribe; schedule, unschedule, run_schedule
 
-    AsyncClient.queue gives one. What returns an Awaitable is awaited, and what returns an
+    AsyncClient.queue gives one. An async method is awaited, and one that returns an
     AsyncIterator is for `async for`; all else is as with Queue. What is a LeasedMessage there is an
     AsyncLeasedMessage here, whose methods are awaited too.
 
@@ -159,7 +159,8 @@ class AsyncQueue:
 
         async def inspect(self, *arguments: Any, **options: Any) -> Any: ...
     else:
-        dequeue, inspect = awaited(_Queue.dequeue), awaited(Queue.inspect)
+        dequeue = awaited(_Queue.dequeue)
+        inspect = awaited(_Queue.inspect)
 
     # --- managing the queue
 
