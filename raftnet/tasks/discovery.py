@@ -7,6 +7,8 @@ import sys
 import traceback
 from collections.abc import Sequence
 
+from raftnet.client.workers.searchedfolders import report_search
+
 _LEFT_OUT = ("__main__", "conftest", "migrations", "tests")
 
 
@@ -41,6 +43,9 @@ def load(packages: Sequence[str]) -> None:
 
 
 def _import_all(name: str) -> None:
-    for found in pkgutil.iter_modules(vars(importlib.import_module(name)).get("__path__", ())):
+    folders = vars(importlib.import_module(name)).get("__path__", ())
+    for folder in folders:
+        report_search(folder)
+    for found in pkgutil.iter_modules(folders):
         if found.name not in _LEFT_OUT:
             _import_all(f"{name}.{found.name}")

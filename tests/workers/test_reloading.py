@@ -26,6 +26,17 @@ from tests.workers import apps
 app = apps.app
 app.queues = [{!r}]
 """
+DISCOVERING_APP = """
+from raftnet import App
+app = App("discovering")
+app.discover("plugins")
+"""
+PLUGIN = """
+from shop import app
+@app.task(name=__name__)
+def report():
+    app.client.queue("seen").enqueue(json=__name__)
+"""
 
 
 class Reloading(ProgramCase):
@@ -84,6 +95,21 @@ class Reloading(ProgramCase):
         with mock.patch.object(Cluster, "connect", side_effect=[NoAnswerError("down", True), None]):
             self.write("shop.py", f"{JOB}\n")
             self.until_said("started", 2)
+
+    def test_new_modules_of_a_discovered_package_are_loaded(self):
+        (self.folder / "plugins/mail").mkdir(parents=True)
+        self.write("shop.py", DISCOVERING_APP)
+        program = self.program(str(ROOT / "mqclient.py"), "work", "shop:app", "--reload",
+                               "--processes=1")
+        self.assertIn("started 1 worker", program.stderr.readline())
+        queue = self.client.queue("discovering")
+        for path, task in (("plugins/new.py", "plugins.new"),
+                           ("plugins/mail/__init__.py", "plugins.mail"),
+                           ("plugins/mail/daily.py", "plugins.mail.daily")):
+            self.write(path, PLUGIN)
+            self.assertTrue(any("started 1 worker" in line for line in program.stderr))
+            queue.enqueue(json={"task": task})
+            self.assertEqual(self.next_seen(), task)
 
     def test_the_command_serves_and_deploys_a_changed_app(self):
         self.write("shop.py", APP.format("first"))

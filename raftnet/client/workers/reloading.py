@@ -1,7 +1,8 @@
 """Finds the source files of a pool's workers, and notices when they change.
 
 A worker reports each file before it reads it. So the pool also learns of a module that fails to
-import or that a job imports late, and misses no edit during a start.
+import or that a job imports late, and misses no edit during a start. It also reports the folders in
+which its app discovers modules.
 """
 
 import contextlib
@@ -10,6 +11,7 @@ from importlib.machinery import SourceFileLoader
 from pathlib import Path
 from types import CodeType
 
+from raftnet.client.workers import searchedfolders
 from raftnet.client.workers.channel import Channel, Imported
 
 POLL_S = 0.25
@@ -22,19 +24,28 @@ def report_imports(channel: Channel) -> None:
     .pyc file records only whole seconds, so it may be stale after two quick edits."""
     cached_code = SourceFileLoader.get_code
 
+    def report(path: str) -> None:
+        if _is_users(path):
+            with contextlib.suppress(OSError):      # the socket is closed when atexit functions run
+                channel.send(Imported(str(Path(path).absolute()), _version(path)))
+
     def get_code(self: SourceFileLoader, name: str) -> CodeType | None:
-        path = Path(self.path).absolute()
-        if _INSTALLED.intersection(path.parts) or any(map(path.is_relative_to, _FIXED)):
+        if not _is_users(self.path):
             return cached_code(self, name)
-        with contextlib.suppress(OSError):      # the socket is closed when atexit functions run
-            channel.send(Imported(str(path), _version(str(path))))
+        report(self.path)
         return self.source_to_code(self.get_data(self.path), self.path)
 
     SourceFileLoader.get_code = get_code        # type: ignore[method-assign, assignment]
+    searchedfolders.listeners.append(report)
+
+
+def _is_users(name: str) -> bool:
+    path = Path(name).absolute()
+    return _INSTALLED.isdisjoint(path.parts) and not any(map(path.is_relative_to, _FIXED))
 
 
 class Sources(dict[str, object]):
-    """The version of each file that the workers have imported, by its path."""
+    """The version of each file and folder that the workers have reported, by its path."""
 
     def changed(self) -> str:
         """Return a path whose version differs now, or ""."""
@@ -54,7 +65,9 @@ class Sources(dict[str, object]):
 def _version(path: str) -> object:
     try:
         if os.path.isdir(path):
-            return set(Path(path).glob("*.py")) | set(Path(path).glob("*/__init__.py"))
+            folder = Path(path).absolute()
+            modules = folder.glob("[!.]*.py")       # an editor's lock file starts with a dot
+            return {*modules, *folder.glob("*/__init__.py")}
         status = os.stat(path)
     except OSError:
         return None

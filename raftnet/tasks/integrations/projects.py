@@ -12,6 +12,8 @@ from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.utils.module_loading import module_has_submodule
 
+from raftnet.client.workers.searchedfolders import report_search
+
 
 def is_ready() -> bool:
     return apps.ready
@@ -24,6 +26,8 @@ def set_up() -> None:
 
 def task_modules() -> list[str]:
     """Return the name of each installed app's module `tasks`."""
+    for config in apps.get_app_configs():
+        report_search(config.path)
     return [f"{config.name}.tasks" for config in apps.get_app_configs()
             if module_has_submodule(config.module, "tasks")]
 
