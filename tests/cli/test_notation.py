@@ -93,6 +93,24 @@ class Commands(CommandLineCase):
         self.assertEqual((status, len(err.splitlines())), (2, 1))
         self.assertIn("'nonsense' is neither a file nor a command", err)
 
+    def test_execute_as_a_call(self):
+        self.assertEqual(self.run_words('execute("enqueue", "-a") -> execute("queue", "b")'),
+                         (0, "1\n2\n", ""))
+        self.assertEqual(self.run_words('execute("dequeue") -> execute("dequeue", 2)'),
+                         (0, "-a\nb\n", ""))
+        self.assertEqual(split_line('execute("size.json")'), [["execute", "--", "size.json"]])
+
+    def test_a_wrong_call_says_what_to_type_and_takes_no_message(self):
+        self.run_words("enqueue", "t")
+        for call, advice in (('dequeue("t")', "type dequeue()"),
+                             ('execute("dequeue", "t")', "type dequeue()"),
+                             ('execute("enqueue a")', 'execute("enqueue", "text")'),
+                             ('execute("dequeue()")', "without execute")):
+            status, out, err = self.run_words(call)
+            self.assertEqual((status, out), (2, ""))
+            self.assertIn(advice, err)
+        self.assertEqual(self.cluster.messages(), [b"t"])
+
     def test_calls_one_after_the_other(self):
         self.assertEqual(self.run_words('queue("1") → queue("2") -> dequeue()'),
                          (0, "1\n2\n1\n", ""))

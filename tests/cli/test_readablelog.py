@@ -171,7 +171,7 @@ class LinesOnATerminal(unittest.TestCase):
         self.assertEqual([log.request(n, piece)[0] for n, piece in enumerate(pieces, 1)], [
             'enqueue q ttl 1h "d" (dedup "id")',
             'enqueue q ttl 1h "d" (dedup "id") -> duplicate of message 1',
-            'inspect q limit 9 -> 1:"d"', 'lease q 1 for 30s -> 1:1 "d"',
+            'inspect q limit 9 -> 1:"d"', 'lease q count 1 for 30s -> 1:1 "d"',
             "leases q limit 9 -> 1:1 (expires in 30s)", "dequeue q, waits up to 1m30s"])
         (first,), (again,) = (log.request(1, describe, session=OTHER) for _ in range(2))
         self.assertRegex(first, "^describe q -> .* dedup-window 5m ")

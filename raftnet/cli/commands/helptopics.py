@@ -18,6 +18,7 @@ _COMPAT_TEXT = """\
 These spellings are accepted for compatibility:
 
   execute enqueue 1                same as `enqueue 1`; works for any command
+  execute("enqueue", "1")          same as `enqueue 1`
   queue("1") -> queue("2")         same as `enqueue 1`, then `enqueue 2`
   remove_server_from_list IP PORT  same as `remove IP:PORT`
 

@@ -132,7 +132,10 @@ def _command_text(command: bytes, asked_at: int, readable: bool) -> str:
         if wait_ms and not asked_at:
             wait = readable_duration(wait_ms) if readable else f"{wait_ms / 1000:g} s"
             waited = f", waits up to {wait}"
-        return f"dequeue {describe_name(queue)}" + (f" {count}" if count > 1 else "") + waited
+        text = f"dequeue {describe_name(queue)}"
+        if count > 1:
+            text += f" count {count}" if readable else f" {count}"
+        return text + waited
     name, space, rest = describe_command(command, readable).partition(" ")
     return _NAMES.get(name, name) + space + rest + waited
 

@@ -2,6 +2,7 @@
 
     queue("1") → queue("2")     calls, run in order; the arrow may also be ->
     execute enqueue 1           the command after execute, unless a file has that name
+    execute("enqueue", "1")     the same as a call
 
 An arrow only joins calls, so ordinary commands keep their meaning: in `enqueue a → b` it is a
 message. Invalid input raises ValueError with a message for the user.
@@ -12,6 +13,7 @@ import os
 import re
 from collections.abc import Container
 
+from raftnet.cli.commands.catalog import NAMES
 from raftnet.input.quoting import shown
 
 _CALL_NAMES = {"queue": "enqueue"}
@@ -26,6 +28,7 @@ _WORD = rf"""(?s)(?:[^ \t\r\n'"\\]+|{_QUOTED})+|(?P<open>['"\\])"""
 _OPTIONS_OF_EXECUTE = ("--resume", "--json", "--no-redirect", "-s", "--secret", "--timeout", "-h",
                        "--help")
 _CALL = re.compile(r"\s*[^\W\d]\w*\(")
+_COUNT = re.compile(r"\W*\d")      # only its start; the option -n checks the rest
 _PLAIN_QUOTES = str.maketrans("“”„‘’", "\"\"\"''")
 _FORM = 'expected calls such as queue("text"), dequeue() or request_log(), separated by ->'
 
@@ -126,8 +129,30 @@ def _call_words(text: str) -> list[str]:
         if type(value) not in (str, int):
             raise ValueError("the arguments of a call must be quoted strings or integers")
         values.append(str(value))
-    name = _CALL_NAMES.get(node.id, node.id)
+    if node.id == "execute" and values and not os.path.isfile(values[0]):
+        return _executed_words(values)
+    return _command_words(node.id, values)
+
+
+def _executed_words(values: list[str]) -> list[str]:
+    """Return the words for execute(...), whose first value may be a command."""
+    command, *arguments = values
+    name = re.split("[ (]", command, maxsplit=1)[0]
+    if _CALL_NAMES.get(name, name) not in NAMES:
+        return _command_words("execute", values)
+    if command != name:
+        raise ValueError('pass a command and its arguments separately, as in '
+                         'execute("enqueue", "text"), or type the command without execute')
+    return _command_words(name, arguments)
+
+
+def _command_words(name: str, values: list[str]) -> list[str]:
+    name = _CALL_NAMES.get(name, name)
     if name == "dequeue" and values:
+        if not _COUNT.match(values[0]):
+            raise ValueError(f"dequeue takes a number of messages, not {shown(values[0])}: type "
+                             "dequeue() for the first message, or `dequeue -q NAME` for another "
+                             "queue")
         return [name, "-n", *values]
     # After --, a text is never mistaken for an option.
     return [name, "--", *values] if values else [name]

@@ -19,8 +19,8 @@ _NEVER_MS = 1 << 62
 _SILENT_MS = 2_000              # a member that is silent this long is logged
 _ELECTIONS = 4                  # without a leader, nodes send only when they start an election
 _NO_COMMANDS = frozenset((Operation.CLOSE.name.lower(),))
-# The count of a single dequeue is omitted, because readers would mistake it for the message.
-_DEQUEUE_ONE = re.compile(r"^(dequeue .+) 1(?=$| wait \w+$)")
+# The count of a single dequeue is omitted, to keep the line short.
+_DEQUEUE_ONE = re.compile(r"^(dequeue .+) count 1(?=$| wait \w+$)")
 
 
 def _raft(state: NodeState) -> Raft:

@@ -87,15 +87,19 @@ def _enqueue(command: bytes) -> str:
     return f"{describe_name(queue)} {describe_list(map(describe_bytes, messages), len(messages))}"
 
 
+def _count(count: int, readable: bool) -> str:
+    return f"count {count}" if readable else str(count)
+
+
 def _dequeue(command: bytes, readable: bool = False) -> str:
     queue, count, wait_ms = commands.decode_dequeue(command)
-    return (f"{describe_name(queue)} {count}"
+    return (f"{describe_name(queue)} {_count(count, readable)}"
             + (f" wait {describe_time(wait_ms, readable)}" if wait_ms else ""))
 
 
-def _peek(command: bytes) -> str:
+def _peek(command: bytes, readable: bool = False) -> str:
     queue, count = commands.decode_peek(command)
-    return f"{describe_name(queue)} {count}"
+    return f"{describe_name(queue)} {_count(count, readable)}"
 
 
 def _size(command: bytes) -> str:
@@ -129,7 +133,8 @@ def _sent(send: jobs.Send, readable: bool) -> str:
 
 def _lease(command: bytes, readable: bool = False) -> str:
     queue, count, wait_ms, lease_ms, consumer = queuecommands.decode_lease(command)
-    return (f"{describe_name(queue)} {count} for {describe_time(lease_ms, readable)}"
+    return (f"{describe_name(queue)} {_count(count, readable)}"
+            f" for {describe_time(lease_ms, readable)}"
             + (f" wait {describe_time(wait_ms, readable)}" if wait_ms else "")
             + (f" by {describe_name(consumer)}" if consumer else ""))
 
@@ -393,7 +398,7 @@ _READABLE = {reader: partial(reader, readable=True) for reader in (
     _dequeue, _enqueue_with, _lease, _nack, _release, _extend, _configure, _purge_with,
     _redrive_with, _kv_put, _token_put, _list, results.delivered_with, results.description,
     results.description_with, results.lease_list, results.inspected, results.inspected_with,
-    _send, job_texts.schedule, job_texts.tick, _receive, _settle)}
+    _send, job_texts.schedule, job_texts.tick, _receive, _settle, _peek)}
 
 
 # --- batches

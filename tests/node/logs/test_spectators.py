@@ -65,7 +65,7 @@ class TestEntries(WatchingCase):
         self.assertIn("and 1 more command", text)
         large = entry_of(commands.encode_enqueue(b"q", [b"x" * 100_000]))
         self.assertIn("bytes of commands", executed_text(state, large))
-        for count, shown in ((1, ": dequeue q; "), (10, ": dequeue q 10; ")):
+        for count, shown in ((1, ": dequeue q; "), (10, ": dequeue q count 10; ")):
             entry = entry_of(commands.encode_dequeue(b"q", count))
             self.assertIn(shown, executed_text(state, entry))
         entry = entry_of(commands.encode_dequeue(b"q", 1, 90_000))

@@ -309,6 +309,8 @@ class ReadableTest(unittest.TestCase):
 
     def test_commands(self):
         for command, text in (
+                (commands.encode_dequeue(b"default", 1), "dequeue default count 1"),
+                (commands.encode_peek(b"q", 2), "peek q count 2"),
                 (queuecommands.encode_configure(b"jobs", {3: 3_600_000, 4: 5, 5: 64 << 20, 6: 1}),
                  "configure jobs ttl 1h max-messages 5 max-bytes 64M overflow dead-letter"),
                 (queuecommands.encode_configure(b"q", {1: b"a_b"}), "configure q dead-letter a_b"),
