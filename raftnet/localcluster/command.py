@@ -19,6 +19,7 @@ import time
 from collections.abc import Sequence
 
 from raftnet import CLIENT_COMMAND, CLUSTER_COMMAND, IS_CHECKOUT
+from raftnet.client.core.endpoint import SERVERS_VARIABLE
 from raftnet.client.core.routes import url_order
 from raftnet.errors import MalformedError, RaftnetError
 from raftnet.input.paths import read_path
@@ -188,7 +189,8 @@ class Runner:
         client = ("python3 " + os.path.join(ROOT, "mqclient.py") if IS_CHECKOUT
                   else CLIENT_COMMAND)
         addresses = url_order([each.addresses for each in self._clusters])
-        if [int(address.rpartition(":")[2]) for address in addresses] != DEFAULT_PORTS:
+        ports = [int(address.rpartition(":")[2]) for address in addresses]
+        if ports != DEFAULT_PORTS:
             client += f" -s {','.join(addresses)}"
         if secrets := secret_options(cluster):
             client += f" {shlex.join(secrets)}"
@@ -205,6 +207,9 @@ class Runner:
         elif self._web:
             say(f"  curl -d hello {self._web.address}/queues/jobs")
             say(f"Dashboard: http://{self._web.address}/")
+        if ports != DEFAULT_PORTS:
+            say("For your own programs, and to omit -s:")
+            say(f"  export {SERVERS_VARIABLE}={','.join(addresses)}")
         say("To test a failure, kill the leader and repeat the commands:")
         say(f"  kill -9 {leader.pid}")
         say("Press Ctrl-C here to stop all nodes.")

@@ -9,6 +9,7 @@ to the second look.
 from collections.abc import Iterator
 
 from raftnet.client.admin.progress import held_text, sending_text, share_text, target_text
+from raftnet.client.core.endpoint import SERVERS_DEFAULT
 from raftnet.client.core.networkerrors import NO_ANSWER
 from raftnet.client.values.advice import AS_BEFORE, NEW_ADDRESS, add_node_command, new_node_command
 from raftnet.config import MemoryConfig
@@ -386,6 +387,8 @@ def unanswered(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
         yield Finding("not_reached_from_here", f"{member.address} does not respond to this client "
                       f"({now.reason(member.address)}), but {heard}", "If this persists, check the "
                       "network between this machine and the node", False, member.address)
+    if ",".join(now.look.servers) == SERVERS_DEFAULT:       # the user has no list to correct
+        return
     for address in now.look.servers:
         found = now.look.found.get(address)
         if (isinstance(found, str) and not now.refuses(address)

@@ -3,6 +3,7 @@
 import copy
 import unittest
 
+from raftnet.client.core.endpoint import SERVERS_DEFAULT
 from raftnet.client.values.advice import COMMAND
 from raftnet.raft.membership import QuorumRule
 from raftnet.report.clusterview import Look
@@ -579,6 +580,15 @@ class WhyTest(unittest.TestCase):
         play.servers.append("h:7")
         play.statuses["h:7"] = f"h:7: {REFUSED}"
         self.assert_found(self.find(play), "all_well", "server_unknown")
+
+    def test_unused_default_addresses_are_no_finding(self):
+        play = Play(1)
+        play.servers = SERVERS_DEFAULT.split(",")
+        node = play.node(1)
+        node.address = node.members[0].address = play.servers[0]
+        play.statuses = {server: f"{server}: {REFUSED}" for server in play.servers}
+        play.statuses[node.address] = node
+        self.assert_found(self.find(play), "all_well", "tolerates_nothing")
 
     def test_durations(self):
         for ms, text in ((0, "0 ms"), (999, "999 ms"), (1_000, "1 s"), (60_000, "1 min"),

@@ -167,7 +167,7 @@ class PlanTest(unittest.TestCase):
             less = plan.scaled(0.01)
             self.assertLess(less.bytes_max, plan.bytes_max)
             self.assertTrue(less.items and less.sizes and less.rounds and less.faults)
-            self.assertGreaterEqual(less.changing_nodes, 3)
+            self.assertGreater(less.changing_nodes, 3, "no node would be removed")
 
 
 class CommandTest(Folder):

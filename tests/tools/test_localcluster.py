@@ -196,6 +196,7 @@ class LocalClusterTool(unittest.TestCase):
                              "--data", self.directory, "--restart", program=ATTENTIVE)
         address = f"{HOST}:{web_port}"
         pid = self.wait_for(rf"//{address}/  pid (\d+)(?:.|\n)*Dashboard: http://{address}/")[1]
+        self.wait_for(rf"  export RAFTNET_SERVERS={HOST}:{port}\n")
         for message_id in ("1", "2"):
             wait_until(lambda: localcluster.port_is_taken(address), WAIT_S, "it listens")
             with urllib.request.urlopen(f"http://{address}/queues/jobs", b"hello") as answer:

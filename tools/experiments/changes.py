@@ -4,7 +4,7 @@ import time
 
 from tools.experiments.figures import of_window
 from tools.experiments.load import Load, numbered
-from tools.experiments.plan import Experiment
+from tools.experiments.plan import NODES_LEFT, Experiment
 from tools.experiments.system import System
 
 CLIENTS = 16
@@ -12,7 +12,6 @@ PAYLOAD = 100
 SLICES = 8                  # of the time line, in each step
 _SLICE_S_MIN = 0.1
 _NODES_FOR_TWO = 5          # of which two may be dead
-_NODES_LEFT = 3
 
 
 class _TimeLine:
@@ -101,7 +100,7 @@ def _remove(experiment: Experiment, system: System, line: _TimeLine) -> None:
     system.wait_everywhere(dead)
     line.event("all back", began_s)
     line.rest()
-    while len(system.nodes) > _NODES_LEFT:
+    while len(system.nodes) > NODES_LEFT:
         leader = system.leader()
         began_s = time.monotonic()
         system.remove(experiment.random.choice([n for n in system.nodes if n is not leader]))

@@ -8,6 +8,7 @@ from typing import Any
 from tools.experiments.system import System
 
 KIB, MIB, GIB = 1 << 10, 1 << 20, 1 << 30
+NODES_LEFT = 3                      # when the experiment `removing` ends
 Row = dict[str, Any]                # one result: names and plain values, as JSON has them
 
 
@@ -46,7 +47,8 @@ class Plan:
         return replace(
             self, name=f"{self.name}, share {share:g}", faults=less(self.faults),
             rounds=less(self.rounds), measured_s=self.measured_s * max(share, 0.2),
-            changing_nodes=less(self.changing_nodes, 3), step_s=self.step_s * max(share, 0.2),
+            changing_nodes=less(self.changing_nodes, NODES_LEFT + 1),
+            step_s=self.step_s * max(share, 0.2),
             bytes_max=bytes_max, kills=less(self.kills, 2),
             items=tuple(count for count in self.items if count <= less(self.items[-1], 10)),
             sizes=tuple(size for size in self.sizes if size <= bytes_max // 10))
