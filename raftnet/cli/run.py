@@ -5,7 +5,7 @@ import contextlib
 import shlex
 from collections.abc import Iterator
 
-from raftnet import CLIENT_COMMAND, CLUSTER_COMMAND
+from raftnet import CLIENT_COMMAND
 from raftnet.cli.display import deadletterhint
 from raftnet.cli.editing import typos
 from raftnet.cli.exitstatus import (DONE, INTERRUPTED, NO_ANSWER, NOTHING_THERE, PIPE_CLOSED,
@@ -16,6 +16,7 @@ from raftnet.cli.output import Output
 from raftnet.client.client import Client
 from raftnet.client.core.authentication import is_unauthenticated
 from raftnet.client.core.endpoint import SERVERS_DEFAULT
+from raftnet.client.core.unreachable import CHECK_ADDRESSES, START_CLUSTER
 from raftnet.errors import (ErrorCode, FrameError, MalformedError, NoAnswerError, RaftnetError,
                             RefusedError)
 from raftnet.wire.commands import Status
@@ -27,10 +28,9 @@ def open_client(options: argparse.Namespace, output: Output,
     """A client as the options say."""
     def nobody(text: str) -> None:
         if ",".join(options.endpoint.servers) == SERVERS_DEFAULT and options.servers is None:
-            output.say(f"{text}; start a local cluster with `{CLUSTER_COMMAND}`, or pass your "
-                       "cluster's addresses with -s")
+            output.say(f"{text}; {START_CLUSTER}, or pass your cluster's addresses with -s")
         else:
-            output.say(f"{text}; check the addresses, and that the nodes are running")
+            output.say(f"{text}; {CHECK_ADDRESSES}")
 
     return Client(options.endpoint, options.timeout, resume=resume, nobody=nobody,
                   redirected=output.say_once if output.for_people else None)

@@ -20,6 +20,7 @@ from raftnet.client.core.endpoint import Endpoint, SecretFiles, endpoint_of
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.originals import keep_originals
 from raftnet.client.core.resume import Resume
+from raftnet.client.core.unreachable import NoClusterWarning
 from raftnet.client.keymapping import KeyMapping
 from raftnet.client.locks import Leadership, Lock
 from raftnet.client.queue import Queue
@@ -85,7 +86,8 @@ class Client(Runner):
         the same arguments, within minutes. Another call raises MalformedError before anything is
         sent, and one that comes too late is never executed anew. Without the number, another call
         is noticed only where the form of the reply tells it.
-    `nobody` gets a line, at once, when no node can be reached; the call goes on trying.
+    `nobody` gets a line, at once, when no node can be reached; the call goes on trying. By
+        default, a client that has never reached a node logs one warning to the logger `raftnet`.
     `redirected` gets one when a node that does not lead has named the leader, and the call goes
         there.
     """
@@ -94,8 +96,10 @@ class Client(Runner):
                  timeout_s: Time | None = None, redirect: bool = True, resume: Resume | None = None,
                  nobody: Callable[[str], None] | None = None,
                  redirected: Callable[[str], None] | None = None, *, secret: SecretFiles = None):
-        super().__init__(Nodes(endpoint_of(servers, redirect, secret), nobody, redirected),
-                         timeout_s, resume)
+        nodes = Nodes(endpoint_of(servers, redirect, secret), nobody, redirected)
+        if nobody is None:
+            nodes.nobody = NoClusterWarning(nodes)
+        super().__init__(nodes, timeout_s, resume)
 
     def __enter__(self) -> "Client":
         return self

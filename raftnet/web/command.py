@@ -29,6 +29,7 @@ from raftnet.client.core.endpoint import (
     Endpoint,
     endpoint_of,
 )
+from raftnet.client.core.unreachable import stay_silent
 from raftnet.errors import MalformedError, RaftnetError
 from raftnet.input.addresses import is_loopback, read_address, read_addresses
 from raftnet.input.paths import read_path
@@ -123,7 +124,8 @@ async def _serve(endpoint: Endpoint, arguments: argparse.Namespace,
     _handle_sighup(stopped, certificate)
     wrap = certificate.wrap if certificate else None
     (host, port), has_tokens = arguments.listen, bool(endpoint.credentials)
-    async with AsyncClient(endpoint) as client, contextlib.AsyncExitStack() as stack:
+    async with (AsyncClient(endpoint, nobody=stay_silent) as client,
+                contextlib.AsyncExitStack() as stack):
         if certificate:
             stack.callback(asyncio.create_task(certificate.follow()).cancel)
         limits = Limits(connections_max=_connections_max(has_tokens))

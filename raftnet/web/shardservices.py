@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 from raftnet.client.aio.client import AsyncClient
+from raftnet.client.core.unreachable import stay_silent
 from raftnet.web.http.messages import Problem
 from raftnet.web.http.room import RETRY
 from raftnet.web.observer.observer import Health, Observer
@@ -46,7 +47,7 @@ class ShardServices:
             if number not in self._services:
                 stack = contextlib.AsyncExitStack()
                 client = await stack.enter_async_context(
-                    AsyncClient(self._client.store_endpoint.at(shard.addresses)))
+                    AsyncClient(self._client.store_endpoint.at(shard.addresses), nobody=stay_silent))
                 self._services[number] = key, await self._make(client, number, stack), stack
             return self._services[number][1]
 

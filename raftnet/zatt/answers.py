@@ -18,6 +18,7 @@ from typing import Any
 
 from raftnet.client import AsyncClient, Client
 from raftnet.client.core.endpoint import Endpoint
+from raftnet.client.core.unreachable import stay_silent
 from raftnet.errors import MalformedError, NoAnswerError, RaftnetError, RefusedError
 from raftnet.input.quoting import shown
 from raftnet.wire.requests import MemberStatus
@@ -35,7 +36,7 @@ class Answers:
     def __init__(self, endpoint: Endpoint, say: Callable[[str], None]) -> None:
         self._endpoint = endpoint
         self._say = say
-        self._client = AsyncClient(self._endpoint, LIMIT_S)
+        self._client = AsyncClient(self._endpoint, LIMIT_S, nobody=stay_silent)
         # Each key and value in MessagePack, with the version of which they are: most stay the same
         # from one question to the next.
         self._packed: dict[bytes, tuple[int, bytes]] = {}
@@ -55,7 +56,8 @@ class Answers:
             if not cluster.is_elsewhere(error):
                 raise
         if client is self._client:      # else another request has noticed it first
-            self._client, self._packed = AsyncClient(self._endpoint, LIMIT_S), {}
+            self._client = AsyncClient(self._endpoint, LIMIT_S, nobody=stay_silent)
+            self._packed = {}
             await client.close()
         return await perform(asked)
 

@@ -17,6 +17,7 @@ from raftnet.client.calls import surveys
 from raftnet.client.client import Client
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.endpoint import Endpoint
+from raftnet.client.core.unreachable import stay_silent
 from raftnet.client.running import perform
 from raftnet.client.values.poolfigures import Figures
 from raftnet.errors import ErrorCode, MalformedError, NoAnswerError, RaftnetError, RefusedError
@@ -324,7 +325,8 @@ def _figures(client: Client, look: Look, output: Output) -> Figures | None:
     if view.leader is None or view.split_text or told is not None and not key_count(told):
         return None
     try:
-        with Client(client.endpoint.at([view.server]), client.timeout_s / 2) as leader:
+        with Client(client.endpoint.at([view.server]), client.timeout_s / 2,
+                    nobody=stay_silent) as leader:
             return perform(leader, lambda _: surveys.figures_at(view.server))
     except RaftnetError as error:
         if getattr(error, "code", None) != ErrorCode.UNKNOWN_KIND:

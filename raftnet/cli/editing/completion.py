@@ -17,6 +17,7 @@ from raftnet.cli.editing.typedline import TypedLine
 from raftnet.client.blocking.threads import start_thread
 from raftnet.client.client import Client
 from raftnet.client.core.endpoint import Endpoint
+from raftnet.client.core.unreachable import stay_silent
 from raftnet.errors import RaftnetError, RefusedError
 from raftnet.input.timetable import UTC
 
@@ -38,7 +39,7 @@ class Names:
     """A source of the names of a cluster's queues, topics, schedules, keys, nodes and tokens."""
 
     def __init__(self, endpoint: Endpoint):
-        self._client = Client(endpoint.at(endpoint.servers), LIMIT_S)
+        self._client = Client(endpoint.at(endpoint.servers), LIMIT_S, nobody=stay_silent)
 
     def close(self) -> None:
         """Close the connections."""

@@ -16,6 +16,7 @@ from raftnet.cli.output import Output
 from raftnet.cli.terminal.interrupts import Interrupts
 from raftnet.cli.terminal.results import body_lines, json_text
 from raftnet.client.client import Client
+from raftnet.client.core.unreachable import stay_silent
 from raftnet.client.values.messages import Message
 from raftnet.config import MachineConfig
 from raftnet.errors import NoAnswerError, RefusedError
@@ -40,7 +41,7 @@ def ask_again(client: Client, question: Callable[[Client], T]) -> T | None:
         return None
     token = kinds.resumed(client.resume_token)
     try:
-        with Client(client.store_endpoint, _SETTLE_S, resume=token) as own:
+        with Client(client.store_endpoint, _SETTLE_S, resume=token, nobody=stay_silent) as own:
             return question(own)
     except (NoAnswerError, RefusedError):
         return None

@@ -15,6 +15,7 @@ from raftnet.client.core.endpoint import Endpoint, SecretFiles, endpoint_of
 from raftnet.client.core.nodes import NO_SERVER, Nodes
 from raftnet.client.core.originals import originals_of
 from raftnet.client.core.resume import Resume
+from raftnet.client.core.unreachable import NoClusterWarning
 from raftnet.client.values.receipts import AsyncLeasedMessage
 from raftnet.client.values.times import Time
 from raftnet.client.watching import named
@@ -40,8 +41,8 @@ class AsyncClient(AsyncRunner):
     access              rights, tokens, create_token, token_url, revoke_token
     after no answer     resume_token, keep_replies, forget_token
 
-    It has the methods, arguments and guarantees of Client, which help(Client) explains. What
-    returns an Awaitable is awaited, and what returns an AsyncIterator is for `async for`. All calls
+    It has the methods, arguments and guarantees of Client, which help(Client) explains. An async
+    method is awaited, and one that returns an AsyncIterator is for `async for`. All calls
     share a connection, also those that wait. What is said of a thread holds for a task here. Only a
     blocking client has keys as a dict (`kv`) and pools of processes (`work`): blocking() gives one.
 
@@ -62,8 +63,10 @@ class AsyncClient(AsyncRunner):
                  nobody: Callable[[str], None] | None = None,
                  redirected: Callable[[str], None] | None = None, *,
                  secret: SecretFiles = None) -> None:
-        super().__init__(Nodes(endpoint_of(servers, redirect, secret), nobody, redirected),
-                         timeout_s, resume)
+        nodes = Nodes(endpoint_of(servers, redirect, secret), nobody, redirected)
+        if nobody is None:
+            nodes.nobody = NoClusterWarning(nodes)
+        super().__init__(nodes, timeout_s, resume)
         if not self.servers:
             raise MalformedError(NO_SERVER)
 

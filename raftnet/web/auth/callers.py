@@ -13,6 +13,7 @@ from typing import Self
 from raftnet.client.aio.client import AsyncClient
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.endpoint import Endpoint
+from raftnet.client.core.unreachable import stay_silent
 from raftnet.security.credentials import ROOT_ID, Credential, read_token
 from raftnet.web.api.api import Api
 from raftnet.web.api.routes import Router
@@ -157,7 +158,7 @@ class Callers:
         assert watch.grant is not None
         _, token_id = read_token(token)     # it stays the same under a new secret
         endpoint = replace(watch.endpoint, store=self._own.client.store_endpoint.store)
-        service = self._own.for_token(AsyncClient(endpoint), watch.grant,
+        service = self._own.for_token(AsyncClient(endpoint, nobody=stay_silent), watch.grant,
                                       "" if token_id == ROOT_ID else f"{token_id:016x}")
         caller = self._known[token] = Caller(watch, service, self._router)
         return caller

@@ -11,6 +11,7 @@ import sys
 from collections.abc import Callable
 
 from raftnet.client.client import Client
+from raftnet.client.core.unreachable import stay_silent
 from raftnet.client.workers import forwarding, functions
 from raftnet.client.workers.application import Application
 from raftnet.client.workers.channel import Channel, Described, Loaded, Startup
@@ -64,7 +65,7 @@ def _serve(channel: Channel, startup: Startup) -> None:
         channel.send(Loaded(str(error)))
         return
     forwarding.adopt(startup.log_levels or {})
-    with Client(endpoint, startup.timeout_s) as client:
+    with Client(endpoint, startup.timeout_s, nobody=stay_silent) as client:
         if app is not None:
             app.attach(client)
         if startup.is_first:
