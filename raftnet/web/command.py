@@ -66,9 +66,11 @@ _CALLER_DESCRIPTORS = 6 * CALLERS_MAX       # one for each of five nodes, and a 
 _SHARDS_DESCRIPTORS = 34 * CALLERS_MAX      # more of the same, for ten shards of three nodes
 _EPILOG = f"""\
 examples:
-  {WEB_COMMAND + " -s 127.0.0.1:5001":<47} # serve on localhost:8080
-  curl -d hello localhost:8080/queues/jobs        # enqueue a message
-  curl -X POST localhost:8080/queues/jobs/take    # dequeue it
+  Serve on localhost:8080:
+    {WEB_COMMAND} -s 127.0.0.1:5001
+  Enqueue a message, and dequeue it:
+    curl -d hello localhost:8080/queues/jobs
+    curl -X POST localhost:8080/queues/jobs/take
 
 The dashboard is at http://localhost:8080/, and /openapi.json lists all routes.
 For Amazon SQS clients, set AWS_ENDPOINT_URL=http://localhost:8080.

@@ -3,15 +3,15 @@
 | language | what a reader does |
 |---|---|
 | `sh` | types in each line; what comes is not shown |
-| `console` | types in what follows `$`; the lines under it come |
+| `console` | types in what follows `$` or `HOST$`; the lines under it come |
 | `python` | runs it; `print(...)  # TEXT` prints TEXT; or saves it, if it begins `# NAME.py` |
 | `javascript` | runs it in node; `console.log(...)  // TEXT` prints TEXT |
 | `ini` | makes a unit of systemd of it, which `systemctl` starts then |
 | `text`, `yaml`, or none | reads it: a picture, or a file for another program |
 
 In what is shown, `...` stands for anything, and the width of gaps does not count. A command ends
-with status 0, or with the one that `# exit status N` behind it names. The output of a command that
-ends with `&` is not shown.
+with status 0, or with the one that a following `echo $?` shows. The output of a command that ends
+with `&` is not shown.
 """
 
 import os
@@ -44,12 +44,8 @@ class Step(NamedTuple):
 
     command: str
     shown: str | None           # None: the page does not say
-
-    @property
-    def status(self) -> int:
-        """With which it ends."""
-        found = re.search(r" # exit status (\d+)", self.command)
-        return int(found[1]) if found else 0
+    status: int = 0
+    host: str = ""              # the name in its prompt
 
 
 def read(page: str, root: str = ROOT) -> list[Block]:
@@ -78,15 +74,19 @@ def steps(block: Block) -> list[Step]:
         return [Step(line, None) for line in whole.splitlines() 
                 if re.match(" *[^ #]", line)]
     found = []
-    for part in re.split(r"^[$] ", block.text, flags=re.MULTILINE)[1:]:
+    parts = re.split(r"^(\w*)[$] ", block.text, flags=re.MULTILINE)
+    for host, part in zip(parts[1::2], parts[2::2]):
         command, _, shown = part.partition("\n")
+        if command == "echo $?":
+            found[-1] = found[-1]._replace(status=int(shown))
+            continue
         while command.endswith("\\"):
             more, _, shown = shown.partition("\n")
             command = command[:-1] + more
         if f"<<{END}" in command:
             document, end, shown = shown.partition(f"{END}\n")
             command += "\n" + document + end
-        found.append(Step(command, None if re.search(r" &( +#|$)", command) else shown))
+        found.append(Step(command, None if re.search(r" &( +#|$)", command) else shown, host=host))
     return found
 
 

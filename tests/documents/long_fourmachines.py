@@ -1,5 +1,5 @@
 """machines.md as readers type it in: its four machines are hosts of an emulated network, and each
-command runs on the one that its comment names. `.ci/run` calls it, because it takes seconds.
+command runs on the one that its prompt names. `.ci/run` calls it, because it takes seconds.
 
     python3 -m unittest tests.documents.long_fourmachines
 
@@ -61,9 +61,8 @@ class Machines:
 
     def take(self, step: Step) -> tuple[int, str]:
         """Type it in; the exit status, and what comes. `curl` is typed in on the entry server."""
-        command, _, comment = step.command.partition("  # ")
-        named = re.search(r"on (\w+)", comment)
-        name = named[1] if named else "entry"
+        command = step.command
+        name = step.host or "entry"
         service = _SERVICE.match(command.strip())
         if service:
             self._serve(service[1], service[2], name)
@@ -132,8 +131,7 @@ class FourMachines(unittest.TestCase):
         for step in steps:
             with self.subTest(step.command):
                 status, came = machines.take(step)
-                wanted = 1 if "exit status 1" in step.command else 0
-                self.assertEqual(status, wanted, came)
+                self.assertEqual(status, step.status, came)
                 # curl adds no end of line to what it was given
                 shown = (step.shown or "").rstrip("\n")
                 self.assertTrue(blocks.comes(came.rstrip("\n"), shown), came)
@@ -147,7 +145,7 @@ class FourMachines(unittest.TestCase):
                           if block.language == blocks.CONSOLE)
         for name, address in re.findall(r'"(\w+)" => "([\d.]+)"', text):
             service = "raftnet-web" if name == "entry" else f"raftnet@{address}:5001"
-            self.assertRegex(by_hand, rf"enable --now {service} +# on {name}\n")
+            self.assertIn(f"{name}$ systemctl enable --now {service}\n", by_hand)
 
 
 if __name__ == "__main__":

@@ -3,7 +3,7 @@
 Rules: only addresses are changed, and where something lies. Where a page begins with other commands
 than those that start nodes, a cluster of three runs at the addresses that mqclient.py asks by
 itself, and the first one leads. Nodes and local clusters go on beside what follows, each as in a
-terminal of its own, to the end of the page. PID is the process of the node that the comment names,
+terminal of its own, to the end of the page. PID is the process of the first node,
 as the local cluster shows it. `systemctl` starts and stops what the page's units say. Each host has
 a /var/lib of its own, and all share one /etc. Every variable that a page sets is exported.
 """
@@ -43,8 +43,8 @@ _POOL = re.compile(r"raftnet work .* &")
 _FILE = re.compile(r"# (\w+\.py)\n")
 _WEB_PLACE = f"{HOST}:8080"     # of a local cluster
 _SERVICE = re.compile(r"systemctl (enable --now|stop|restart) (raftnet\S+)")
-_PROCESS = re.compile(r"\bPID\b.*# the process of (\S+)")
-_COMMENT = re.compile(r"( &)?\s+# .*")      # a node runs in the background anyway
+# A node runs in the background anyway, and the READMEs of releases have comments.
+_IGNORED_END = re.compile(r"( &)?(\s+# .*)?$")
 _BEFORE_NODES = ("raftnet secret new ", "NODES=")
 # The lines that `backup`, `add` and `members --set` print on stderr if they take over a second.
 _PROGRESS = re.compile(
@@ -192,7 +192,7 @@ class Terminal(contextlib.ExitStack):
         command, _, document = command.partition("\n")
         variables = os.path.join(self.folder, "variables")
         if is_assignment := system.sets_variables(command):
-            command = system.saving_variables(_COMMENT.sub("", command), variables)
+            command = system.saving_variables(command, variables)
         done = subprocess.run(
             self._words(command.replace(f" <<{blocks.END}", "")), cwd=self.folder,
             env=self._environment, timeout=LIMIT_S, check=False,
@@ -205,10 +205,10 @@ class Terminal(contextlib.ExitStack):
 
     def _words(self, command: str) -> list[str]:
         """Without a shell where none is needed: that is quicker (tests/support/forks.py)."""
-        process, cluster = _PROCESS.search(command), _CLUSTER.match(command)
-        if process:
-            command = command.replace("PID", self._pid_of(process[1]))
-        plain = self._addresses.ours(_COMMENT.sub("", command))
+        cluster = _CLUSTER.match(command)
+        if command.endswith(" PID"):
+            command = command.replace("PID", self._pid_of(DEFAULTS[0]))
+        plain = self._addresses.ours(_IGNORED_END.sub("", command))
         plain = plain.replace("/var/lib/", self._host(command)).replace("/etc/", f"{self._etc}/")
         plain = plain.replace("$NODES", self._environment.get("NODES", "$NODES"))
         program, *rest = plain.split(maxsplit=1)

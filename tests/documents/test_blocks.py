@@ -19,9 +19,10 @@ class Parts(unittest.TestCase):
         block = Block("p", "A", "console", "$ a <<END  # x\n{}\nEND\nout\n$ b \\\n   c\n1\n2\n")
         self.assertEqual(blocks.steps(block), [Step("a <<END  # x\n{}\nEND\n", "out\n"),
                                                Step("b    c", "1\n2\n")])
-        block = Block("p", "A", "sh", "a \\\n  b  # exit status 3: x\n\n# not this\nc\n")
-        self.assertEqual([(step.command.split()[0], step.status) for step in blocks.steps(block)],
-                         [("a", 3), ("c", 0)])
+        block = Block("p", "A", "sh", "a \\\n  b\n\n# not this\nc\n")
+        self.assertEqual(blocks.steps(block), [Step("a    b", None), Step("c", None)])
+        block = Block("p", "A", "console", "$ a\nno\n$ echo $?\n3\nentry$ b\n")
+        self.assertEqual(blocks.steps(block), [Step("a", "no\n", 3), Step("b", "", 0, "entry")])
 
     def test_what_comes(self):
         for shown, came, same in (("1.0 ...\n", "1.0 x\ny\n", True), ("1.0\n", "1.0 x\n", False),

@@ -42,5 +42,5 @@ class Examples(unittest.TestCase):
                                blocks.printed(python)), str(python))
             terminal.read(script)
             for queue in ("mail", "orders.fifo"):       # the messages were deleted
-                terminal.take(Step(f"raftnet inspect -q {queue} --state all # exit status 3", ""),
+                terminal.take(Step(f"raftnet inspect -q {queue} --state all", "", status=3),
                               PAGE)
