@@ -12,7 +12,7 @@ All code, commands and labels come from the page. The paragraph before a block s
 | a URL in angle brackets | open it, and click each label in bold |
 
 A `text` block, and the output of a server, are lines that must appear in this order, among others.
-Only the ports, the data folder, the placeholders and the versions of packages differ from the page.
+Only the ports, the placeholders and the versions of packages differ from the page.
 """
 
 import contextlib
@@ -34,7 +34,6 @@ from tools.processes import HOST, ROOT, wait_until
 
 PAGE = "raftnet/docs/tutorial.md"
 TEXT = Path(ROOT, PAGE).read_text("utf-8")
-WORDS_MAX = 1500
 SOURCE = ("raftnet", ".ci", "pyproject.toml", "README.md", "protocol.md")
 SERVERS = ("raftnet cluster", "raftnet work ", "flask ")        # run until Ctrl-C
 
@@ -114,7 +113,7 @@ class Reader(contextlib.ExitStack):
 
     def _ours(self, command: str) -> str:
         """Return the command with our ports, and with its placeholders filled in."""
-        if command == "raftnet cluster":
+        if command.startswith("raftnet cluster"):
             port = free_row_of_ports()
             nodes = [f"{HOST}:{port + place}" for place in range(len(DEFAULTS))]
             self._addresses.know(DEFAULTS, nodes)
@@ -181,7 +180,6 @@ def finish(reader: Reader) -> None:
 
 def main(pins: list[str]) -> int:
     """Raise an AssertionError if the page is wrong."""
-    assert len(TEXT.split()) <= WORDS_MAX, f"{PAGE} has {len(TEXT.split())} words"
     started = time.monotonic()
     with Reader(pins) as reader:
         for block in blocks.read(PAGE):

@@ -3,7 +3,7 @@
     python3 -m unittest tests.node.long_slow_requests       prints each time; takes a few minutes
 
 A test fails if a request takes more than a second and its kind has no row in "Slow requests" of
-speed.md. The requests are as large as protocol.md allows, and the machine has the default limits.
+costs.md. The requests are as large as protocol.md allows, and the machine has the default limits.
 """
 
 import gc
@@ -40,7 +40,8 @@ from tests.support import timelimits
 from tools.processes import ROOT
 
 LIMIT_S = 1.0
-SECTION = Path(ROOT, "raftnet/docs/speed.md").read_text("utf-8").partition("## Slow requests\n")[2]
+PAGE = Path(ROOT, "raftnet/docs/internals/costs.md")
+SECTION = PAGE.read_text("utf-8").partition("## Slow requests\n")[2]
 LISTED = re.findall(r"(?m)^\| (.+?) \|.* s \|$", SECTION.partition("\n## ")[0])
 LIMITS = MachineConfig()
 ROOM = WireConfig().request_bytes_max - requests.REQUEST_HEAD_BYTES
@@ -118,7 +119,7 @@ class SlowRequestsTest(unittest.TestCase):
                 self.assertEqual(Status(reply.results[0][0]), status, reply.results[0][1][:99])
             if kind not in LISTED:
                 timelimits.at_most(f"{kind}: {detail}", seconds, LIMIT_S, "s")
-                self.assertLessEqual(seconds, LIMIT_S, "speed.md does not list this request")
+                self.assertLessEqual(seconds, LIMIT_S, "costs.md does not list this request")
 
     def test_enqueues(self) -> None:
         self.measure("plain enqueue", "empty messages",
