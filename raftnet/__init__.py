@@ -1,4 +1,4 @@
-"""raftnet: a task queue, message queue and key-value store, replicated with Raft.
+"""raftnet: a replicated message queue, key-value store and task queue.
 
     from raftnet import App, Client
 

@@ -18,7 +18,7 @@ from raftnet.input.redaction import hide_tokens
 from raftnet.input.repeats import MESSAGE_MAX, RepeatWarningParser
 from raftnet.input.suggestions import did_you_mean
 
-_INTRODUCTION = "raftnet is a replicated message queue and key-value store."
+_INTRODUCTION = "raftnet is a replicated message queue, key-value store and task queue."
 # All options are named, in argparse's layout, because tools look for them in --help.
 _SHORT_HELP_END = f"""\
 options:

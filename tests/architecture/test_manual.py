@@ -3,9 +3,11 @@
 import glob
 import os
 import re
+import tomllib
 import unittest
 
-from tests.architecture.test_documents import MANUAL, ROOT, anchor, read
+from tests.architecture.test_documents import MANUAL, ROOT, anchor, paths, read
+from tests.documents import blocks
 
 PAGES = sorted(glob.glob(f"{MANUAL}/*.md", root_dir=ROOT))
 DEMONSTRATION, SPEED = f"{MANUAL}/demonstration.md", f"{MANUAL}/speed.md"
@@ -57,9 +59,27 @@ class ManualTest(unittest.TestCase):
                          {("README.md", "quick-start"),
                           ("README.md", "nodes-crashes-and-the-protocol")})
 
+    def test_no_shell_command_has_a_comment(self):
+        """An interactive zsh would pass its words on as arguments."""
+        commands = []
+        for page in paths(".md"):
+            for block in blocks.read(page):
+                if block.language == blocks.SHELL:
+                    commands += block.text.splitlines()
+                elif block.language == blocks.CONSOLE:
+                    commands += [step.command for step in blocks.steps(block)]
+        self.assertGreater(len(commands), 200)
+        self.assertEqual([command for command in commands if re.search(r"(^|\s)#", command)], [])
+
+    def test_the_product_has_one_description(self):
+        description = tomllib.loads(read("pyproject.toml"))["project"]["description"]
+        for path in ("README.md", "raftnet/__init__.py", "raftnet/cli/parsers.py"):
+            self.assertTrue(description.lower() in read(path), path)
+
     def test_state_versions_are_only_under_upgrade(self):
         self.assertEqual(places(r"(?i)state[\s_]version|of\sthe\sreplicated\sstate",
-                                ["README.md", *PAGES]), {("operations.md", "upgrade")})
+                                ["README.md", *PAGES]),
+                         {("upgrading.md", "state-versions"), ("upgrading.md", "older-releases")})
 
     def test_no_table_cell_holds_a_paragraph(self):
         cells = [cell for page in ("README.md", *GUIDES) for line in read(page).splitlines()

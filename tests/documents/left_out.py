@@ -24,8 +24,8 @@ DOCUMENTS = {
     "machines.md": "long_fourmachines.py runs it, on hosts of an emulated network",
 }
 BLOCKS = {
-    "NODES=127.0.0.1:6001,": "needs bash and netcat: long_readme.py runs it",
-    "pip install .": "needs packages from elsewhere: tests/systems/long_installed.py does the same",
+    "NODES=127.0.0.1:6001,": "needs job control and netcat: long_readme.py runs it",
+    "python3 -m venv .venv": "`pip install` needs packages from elsewhere: long_readme.py runs it",
     "python3 -m venv /opt/raftnet": "as `pip install`",
     "/opt/raftnet/bin/pip install": "tests/upgrade/long_wheel.py runs it",
     "pip install redis nats-py": "as `pip install`: tests/tools/test_clientcost.py runs it alone",

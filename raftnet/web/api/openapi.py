@@ -72,8 +72,8 @@ def document(routes: Iterable[Route], has_tokens: bool = False) -> dict[str, Any
     components = {"schemas": COMPONENTS} | ({"securitySchemes": _SCHEMES} if has_tokens else {})
     return {"openapi": "3.1.0",
             "info": {"title": "raftnet", "version": VERSION, "description":
-                     "A replicated message queue and key-value store. Each `maxLength` also "
-                     "limits the number of bytes in UTF-8."},
+                     "A replicated message queue, key-value store and task queue. Each "
+                     "`maxLength` also limits the number of bytes in UTF-8."},
             "paths": paths, "components": components}
 
 
