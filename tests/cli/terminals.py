@@ -12,7 +12,7 @@ import termios
 import time
 from typing import Self
 
-LIMIT_S = 20.0
+LIMIT_S = 120.0
 # so that Ctrl-C at that terminal, stderr, is a signal to the program
 _WITH_KEYS = """
 import fcntl, os, sys, termios

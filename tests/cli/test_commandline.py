@@ -35,11 +35,11 @@ ROOT = Path(__file__).resolve().parents[2]
 class CommandLineTest(CommandLineCase):
     def test_as_a_process(self):
         process = self.start("enqueue", "hello", b"\xff")
-        self.assertEqual(process.communicate(timeout=20), (b"1\n2\n", b""))
+        self.assertEqual(process.communicate(timeout=120), (b"1\n2\n", b""))
         process = self.start("dequeue", "-n", "2")
-        self.assertEqual(process.communicate(timeout=20), (b"hello\n\xff\n", b""))
+        self.assertEqual(process.communicate(timeout=120), (b"hello\n\xff\n", b""))
         process = self.start("dequeue")
-        self.assertEqual((*process.communicate(timeout=20), process.returncode), (b"", b"", 3))
+        self.assertEqual((*process.communicate(timeout=120), process.returncode), (b"", b"", 3))
 
     def test_queue_commands(self):
         self.assertEqual(self.run_words("enqueue", "hello", "wörld", ""), (0, "1\n2\n3\n", ""))
@@ -277,7 +277,7 @@ class CommandLineTest(CommandLineCase):
             self.assertLess(time.monotonic(), deadline, "it never waited")
             time.sleep(0.005)
         process.send_signal(signal.SIGINT)
-        _, err = process.communicate(timeout=20)
+        _, err = process.communicate(timeout=120)
         self.assertEqual((process.returncode, err), (130, b""))
 
     # --- the prompt

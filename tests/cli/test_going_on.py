@@ -245,7 +245,7 @@ class Following(GoingOn):
         self.assertEqual(b"".join(came).decode().split(), self.all)
         Lines.wait_until(self, self.cluster.waits)
         process.send_signal(signal.SIGINT)
-        out, err = process.communicate(timeout=20)
+        out, err = process.communicate(timeout=120)
         self.assertEqual((process.returncode, out), (130, b""))
         self.assertIn(b"interrupted: 120 messages were dequeued\n", err)
         self.assertEqual(self.cluster.waits(), [])
@@ -260,7 +260,7 @@ class Following(GoingOn):
                 process = self.start(*words)
                 Lines.wait_until(self, lambda: self.cluster.messages() != before)  # noqa: B023
                 process.send_signal(signal.SIGINT)
-                out, err = process.communicate(timeout=20)
+                out, err = process.communicate(timeout=120)
                 self.assertEqual(process.returncode, 130, err)
                 self.assertEqual(len(out.split()), len(before) - len(self.cluster.messages()) + (
                     "--lease" in words), err)

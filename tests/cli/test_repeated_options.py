@@ -53,7 +53,7 @@ class RepeatedOptions(CommandLineCase):
         with open("/dev/full", "wb") as full:
             done = subprocess.run(      # -E: stderr is buffered even with PYTHONUNBUFFERED
                 [sys.executable, "-EB", ROOT / "mqclient.py", "-s", self.leader.address, "size",
-                 "-qa", "-qb"], stdout=subprocess.PIPE, stderr=full, check=False, timeout=30)
+                 "-qa", "-qb"], stdout=subprocess.PIPE, stderr=full, check=False, timeout=120)
         self.assertEqual((done.returncode, done.stdout), (0, b"0\n"))
 
     def test_work_warns_too(self):

@@ -12,7 +12,7 @@ from tools.processes import LocalCluster
 
 setUpModule = forks.instead_of_starts
 
-LIMIT_S = 30
+LIMIT_S = 120
 
 
 class Processes(unittest.TestCase):

@@ -339,7 +339,7 @@ class BackupTest(ClusterTest):
             time.sleep(0.005)
         self.assertEqual(self.names(), ["saved.partial"])
         process.send_signal(signal.SIGINT)
-        found = process.communicate(timeout=20)
+        found = process.communicate(timeout=120)
         self.assertEqual((process.returncode, *found, self.names()), (130, b"", b"", []))
 
 

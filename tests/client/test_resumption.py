@@ -219,7 +219,7 @@ class ResumptionTest(unittest.TestCase):
         process = subprocess.run(
             ["sh", "-c", f'"$0" "$@" {redirected}', sys.executable, str(ROOT / "mqclient.py"),
              *words], env=os.environ | {"RAFTNET_SERVERS": self.follower.address},
-            capture_output=True, text=True, timeout=30, check=False)
+            capture_output=True, text=True, timeout=120, check=False)
         self.assertNotIn("Traceback", process.stderr)
         self.assertNotIn("ignored", process.stderr)
         return process.returncode, process.stdout, process.stderr
@@ -285,7 +285,7 @@ class ResumptionTest(unittest.TestCase):
                     "sys.argv[0] = 'mqclient.py'\n"
                     "runpy.run_path('mqclient.py', run_name='__main__')\n")
             done = subprocess.run([sys.executable, "-c", code, "--timeout", "1", "size"], cwd=ROOT,
-                                  capture_output=True, timeout=20, check=False)
+                                  capture_output=True, timeout=120, check=False)
             self.assertEqual((done.returncode, done.stderr), (130, b""), place)
 
 

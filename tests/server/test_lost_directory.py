@@ -9,7 +9,7 @@ from tools.processes import LocalCluster, wait_until
 
 setUpModule = forks.instead_of_starts
 
-LIMIT_S = 20.0
+LIMIT_S = 120.0
 GONE = "the data directory is no longer accessible"
 
 

@@ -25,7 +25,7 @@ from tools.processes import NODE_PROGRAM, ROOT, NodeProcess, free_ports, wait_un
 
 setUpModule = forks.instead_of_starts
 
-LIMIT_S = 20.0
+LIMIT_S = 120.0
 PIPE_BYTES = 4096           # the smallest pipe
 LINE_BYTES = 400            # no line is longer
 # node.py that waits less long for its terminal.

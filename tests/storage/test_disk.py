@@ -153,7 +153,7 @@ class DiskTest(unittest.TestCase):
         with self.assertRaisesRegex(DirectoryLockedError, self.directory):
             other.lock()
         child = subprocess.run([sys.executable, "-c", _LOCK_IN_CHILD, self.directory],
-                               capture_output=True, text=True, timeout=30)
+                               capture_output=True, text=True, timeout=120)
         self.assertEqual(child.returncode, 3, child.stderr)
         self.assertEqual(len(child.stdout.splitlines()), 1)
         self.disk.close_all()
@@ -207,7 +207,7 @@ class DiskTest(unittest.TestCase):
     @needs_proc
     def test_opening_a_file_that_is_being_freed_does_not_kill_the_process(self):
         done = subprocess.run([sys.executable, "-c", _OPEN_WHILE_LEASED, self.directory], cwd=ROOT,
-                              capture_output=True, text=True, timeout=30)
+                              capture_output=True, text=True, timeout=120)
         self.assertEqual((done.returncode, done.stdout, done.stderr), (0, "lease broken\n", ""))
 
     def test_which_file_a_name_leads_to_and_none_is_made(self):

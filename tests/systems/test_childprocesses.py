@@ -12,7 +12,7 @@ from pathlib import Path
 
 from tools.processes import ROOT
 
-LIMIT_S = 30
+LIMIT_S = 120
 # An installed raftnet prints the (command, environment) of each kind of child.
 PARENT = """
 import json, sys

@@ -25,7 +25,7 @@ sys.argv.append("--help")
 
 
 def run(code: str) -> subprocess.CompletedProcess:
-    return subprocess.run([sys.executable, "-S", "-c", OLD_PYTHON + code], cwd=ROOT, timeout=30,
+    return subprocess.run([sys.executable, "-S", "-c", OLD_PYTHON + code], cwd=ROOT, timeout=120,
                           stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
 
 

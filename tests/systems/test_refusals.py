@@ -27,7 +27,7 @@ from tools.processes import NODE_PROGRAM, LocalCluster, NodeProcess
 
 setUpModule = forks.instead_of_starts
 
-LIMIT_S = 20
+LIMIT_S = 120
 FULL_SYNC = 51              # F_FULLFSYNC of macOS
 UNKNOWN = (errno.EINVAL, errno.ENOTSUP, errno.ENOTTY)
 

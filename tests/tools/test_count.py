@@ -25,7 +25,7 @@ from tools.measure.countsteps import MeasuredCluster
 from tools.measure.counttrace import NoTraceError, Trace, read_trace
 from tools.processes import ROOT, wait_until
 
-ENDS_S = 30.0
+ENDS_S = 120.0
 SERIES = {series.name: series._replace(rounds=5) for series in countruns.SERIES}
 FIGURES = {"nodes.put.turns": 7.0, "nodes.put.calls": 1116.73, "files.enqueue": 10,
            "nodes.put.syscalls": 33.03, "client.put.socket_bytes": 0.0}

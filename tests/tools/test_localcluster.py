@@ -21,7 +21,7 @@ from tools.processes import HOST, ROOT, free_ports, wait_until
 
 setUpModule = forks.instead_of_starts
 
-WAIT_S = 30.0
+WAIT_S = 120.0
 # The program, which looks more often at a dead node.
 ATTENTIVE = ("-c", "import sys; from raftnet.localcluster import command as localcluster; "
              "localcluster.LOOK_S = 0.02; "

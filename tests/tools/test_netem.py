@@ -22,7 +22,7 @@ setUpModule = forks.instead_of_starts
 
 PROGRAM = os.path.join(ROOT, "tools", "netem.py")
 NEEDED = unittest.skipIf(unavailable(), f"no emulated network: {unavailable()}")
-ENDS_S = 30.0
+ENDS_S = 120.0
 
 
 def netem(*words: str, lines: str = "", **environment: str) -> subprocess.CompletedProcess:

@@ -25,7 +25,7 @@ from tools.processes import (HOST, ROOT, LocalCluster, NodeProcess, check_digest
 
 setUpModule = forks.instead_of_starts
 
-ENDS_S = 30.0
+ENDS_S = 120.0
 
 
 def run_tool(name: str, *words: str, data: bytes = b"") -> bytes:

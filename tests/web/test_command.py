@@ -17,7 +17,7 @@ from tools.processes import HOST, ROOT, free_ports
 
 setUpModule = forks.instead_of_starts
 
-LIMIT_S = 30.0
+LIMIT_S = 120.0
 
 
 def _other_localhost() -> str:

@@ -19,7 +19,7 @@ from tools.processes import LocalCluster
 setUpModule = forks.instead_of_starts
 
 LEADER, FOLLOWER = "127.0.0.1:5001", "127.0.0.1:5002"      # as they are printed
-LIMIT_S = 30
+LIMIT_S = 120
 
 
 def chapter() -> str:

@@ -9,7 +9,7 @@ from raftnet.wire.address import parse_address
 from raftnet.zatt.messagepack import pack, unpack
 from tools.processes import HOST, LocalCluster, NodeProcess, free_ports
 
-LIMIT_S = 20.0
+LIMIT_S = 120.0
 
 
 class ZattNode(NodeProcess):

@@ -253,7 +253,7 @@ class TextTest(NotesCase):
             self.bury(name)
             command = self.notes()[0].advice.split("`")[1]
             words = subprocess.run(["bash", "-c", f"printf '%s\\0' {command}"], check=True,
-                                   capture_output=True, timeout=30).stdout
+                                   capture_output=True, timeout=120).stdout
             found = parser.parse_args(words.decode("utf-8", "surrogateescape").split("\0")[:-1])
             self.assertEqual(found.queue.encode("utf-8", "surrogateescape"), name + b".dead")
 

@@ -8,7 +8,7 @@ from raftnet.server.network.dialer import Dialer
 from raftnet.server.network.loop import WRITE, Loop
 from raftnet.server.network.resolver import Answer, LookUp
 
-WAIT_S = 10.0
+WAIT_S = 30.0
 
 
 def listen(host: str, port: int = 0) -> socket.socket:

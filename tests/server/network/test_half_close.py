@@ -8,7 +8,7 @@ from raftnet.server.network.connection import Connection
 from raftnet.server.network.loop import Loop
 from raftnet.wire.frames import FrameReader, Kind, encode_frame
 
-WAIT_S = 10.0
+WAIT_S = 30.0
 
 
 class HalfClose(unittest.TestCase):

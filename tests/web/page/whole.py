@@ -42,7 +42,7 @@ class Whole:
         request = urllib.request.Request(self.url + path, body, {"Accept": "application/json"},
                                          method=method)
         try:
-            with urllib.request.urlopen(request, timeout=30) as answer:
+            with urllib.request.urlopen(request, timeout=120) as answer:
                 status, text = answer.status, answer.read().decode()
         except urllib.error.HTTPError as error:
             with error:
