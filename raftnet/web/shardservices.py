@@ -47,7 +47,8 @@ class ShardServices:
             if number not in self._services:
                 stack = contextlib.AsyncExitStack()
                 client = await stack.enter_async_context(
-                    AsyncClient(self._client.store_endpoint.at(shard.addresses), nobody=stay_silent))
+                    AsyncClient(self._client.store_endpoint.at(shard.addresses),
+                                nobody=stay_silent))
                 self._services[number] = key, await self._make(client, number, stack), stack
             return self._services[number][1]
 

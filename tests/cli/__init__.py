@@ -1,1 +1,5 @@
 """The command line and the prompt, mostly against fake nodes (client/fakenode.py)."""
+
+from tests import folder_loader
+
+load_tests = folder_loader(__name__)

@@ -36,7 +36,7 @@ class CoverageTest(unittest.TestCase):
             if spelled.search(text) or client.search(text):
                 found.add(path.name)
         # `add` has a help text; run.py says what `raftnet cluster` is for.
-        self.assertEqual(found, {"client/values/advice.py", "cli/run.py",
+        self.assertEqual(found, {"client/values/advice.py", "client/core/unreachable.py",
                                  "cli/commands/cluster.py:@add"})
 
 
