@@ -7,8 +7,8 @@ STARTS = ("os.exec", "os.fork", "os.forkpty", "os.posix_spawn", "subprocess.Pope
 
 
 def refuse(event: str, arguments: tuple[object, ...]) -> None:
-    """An audit hook: the test that starts a process ends there. The suite may use both cores."""
-    if event in STARTS and sys._getframe(1).f_globals["__name__"] != "tests.secondcore":
+    """An audit hook: the test that starts a process ends there. The suite may use all cores."""
+    if event in STARTS and sys._getframe(1).f_globals["__name__"] != "tests.support.parallel":
         raise unittest.SkipTest("it starts a process")
 
 

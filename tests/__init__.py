@@ -40,13 +40,12 @@ with contextlib.suppress(ImportError, ValueError):      # Windows; the hard limi
         resource.setrlimit(resource.RLIMIT_NOFILE, (1024, _hard))
 
 
-def load_tests(loader, _, pattern):
-    """The suite, for `python3 -m unittest`."""
-    import logging
+def folder_loader(package):
+    """Return the `load_tests` of a package. Without one, unittest finds no tests in its files."""
+    def load_tests(loader, _, pattern):
+        from tests.support import selection  # not for the programs among the tests
+        return selection.load(package, loader, pattern)
+    return load_tests
 
-    from tests.secondcore import OnTwoCores  # not for the programs among the tests
-    # Async tests run in asyncio's debug mode, which reports each slow step of a busy machine.
-    logging.getLogger("asyncio").addFilter(
-        lambda record: record.msg != "Executing %s took %.3f seconds")
-    here = os.path.dirname(os.path.abspath(__file__))
-    return OnTwoCores(loader.discover(here, pattern or "test*.py", os.path.dirname(here)))
+
+load_tests = folder_loader(__name__)

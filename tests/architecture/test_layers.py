@@ -154,6 +154,7 @@ FLOORS = {
 _DJANGO = {"django", "django_tasks"}
 THIRD_PARTY = {"raftnet.tasks.django": _DJANGO | {"asgiref"},
                "raftnet.tasks.integrations": _DJANGO | {"asgiref", "opentelemetry", "sentry_sdk"},
+               "tests.conftest": {"pytest"},
                "tests.tasks.djangoshop": _DJANGO,
                "tests.tasks.long_django_apps": _DJANGO | {"asgiref"},
                "tests.systems.wagtailsite": {"django", "wagtail"},

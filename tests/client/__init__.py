@@ -1,3 +1,7 @@
 """The library against nodes that redirect, drop, refuse, lie, and fall silent at every point
 (fakenode.py), and against real ones.
 """
+
+from tests import folder_loader
+
+load_tests = folder_loader(__name__)

@@ -1,1 +1,5 @@
 """The files in tools/deploy."""
+
+from tests import folder_loader
+
+load_tests = folder_loader(__name__)

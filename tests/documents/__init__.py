@@ -4,3 +4,7 @@ A page is typed in from top to bottom, on a new cluster. How a block is read: bl
 changed before it is run: terminal.py; which blocks are not run, and why: left_out.py. A new page in
 raftnet/docs is found by itself.
 """
+
+from tests import folder_loader
+
+load_tests = folder_loader(__name__)

@@ -1,1 +1,5 @@
 """Groups, limits, results, topics and schedules on real nodes, under crashes and under load."""
+
+from tests import folder_loader
+
+load_tests = folder_loader(__name__)

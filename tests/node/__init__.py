@@ -1,1 +1,5 @@
 """One node without sockets: Replicas in one process, and their parts."""
+
+from tests import folder_loader
+
+load_tests = folder_loader(__name__)

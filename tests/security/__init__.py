@@ -1,1 +1,5 @@
 """The secret file, TLS, tokens and rights, from single parts to whole clusters."""
+
+from tests import folder_loader
+
+load_tests = folder_loader(__name__)

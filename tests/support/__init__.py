@@ -1,1 +1,5 @@
 """Code that tests of several folders share."""
+
+from tests import folder_loader
+
+load_tests = folder_loader(__name__)

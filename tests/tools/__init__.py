@@ -1,1 +1,5 @@
 """The tools as programs."""
+
+from tests import folder_loader
+
+load_tests = folder_loader(__name__)

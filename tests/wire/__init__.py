@@ -1,0 +1,3 @@
+from tests import folder_loader
+
+load_tests = folder_loader(__name__)

@@ -7,6 +7,10 @@ import json
 import os
 from typing import Any
 
+from tests import folder_loader
+
+load_tests = folder_loader(__name__)
+
 RECORDS = os.path.join(os.path.dirname(__file__), "records")
 PERSIST = os.path.join(RECORDS, "persist")
 

@@ -1,1 +1,5 @@
 """Tests of raftnet/node/repair."""
+
+from tests import folder_loader
+
+load_tests = folder_loader(__name__)

@@ -4,3 +4,7 @@ programs.py draws a workflow from a seed, and interpreter.py executes it. refere
 without raftnet. simulation.py runs it on the nodes' state machine with faults, and onnodes.py runs
 it in the crash test. verdict.py compares the outcomes.
 """
+
+from tests import folder_loader
+
+load_tests = folder_loader(__name__)

@@ -1,1 +1,5 @@
 """Tests of raftnet/wire/text."""
+
+from tests import folder_loader
+
+load_tests = folder_loader(__name__)

@@ -1,0 +1,12 @@
+"""Lets pytest run these tests. unittest does not load this file."""
+
+import unittest
+
+import pytest
+
+
+@pytest.fixture(scope="module", autouse=True)
+def module_cleanups():
+    """pytest calls `setUpModule`, but not the cleanups that it registers."""
+    yield
+    unittest.case.doModuleCleanups()
