@@ -1,4 +1,4 @@
-"""Shell: an interactive bash on a pseudo-terminal, with job control and a real Ctrl-C."""
+"""Shell: an interactive bash or zsh on a pseudo-terminal, with job control and a real Ctrl-C."""
 
 import contextlib
 import os
@@ -16,23 +16,28 @@ from typing import Self
 LIMIT_S = 300.0             # only a guard against hanging
 _PROMPT = re.compile(r"\[status (\d+)\]\n")
 _COLOUR = re.compile(r"\x1b\[[\d;]*m")
+# Without start-up files and line editing. Each prompt shows the last exit status.
+_COMMANDS = {
+    "bash": ["PS1=", 'PROMPT_COMMAND=echo "[status $?]"', "bash", "--norc", "--noediting"],
+    "zsh": ["PS1=[status %?]\n", "zsh", "-f", "--no-zle", "--no-prompt-cr", "--no-prompt-sp",
+            "--no-bg-nice"],        # or nodes in the background would starve beside other checks
+}
 
 
 class Shell:
     """A context manager that kills everything that was started in it."""
 
-    def __init__(self, folder: Path, variables: dict[str, str]):
+    def __init__(self, folder: Path, variables: dict[str, str], name: str = "bash"):
         self._screen, theirs = pty.openpty()
         modes = termios.tcgetattr(theirs)
         modes[1] &= ~termios.ONLCR
         modes[3] = modes[3] & ~termios.ECHO | termios.NOFLSH    # Ctrl-C discards no output
         termios.tcsetattr(theirs, termios.TCSANOW, modes)
-        self._bash = subprocess.Popen(
+        self._shell = subprocess.Popen(
             # A check in the background inherits an ignored SIGINT.
-            ["env", "--default-signal=INT", "setsid", "--ctty", "bash", "--norc", "--noediting"],
+            ["setsid", "--ctty", "env", "--default-signal=INT", *_COMMANDS[name]],
             cwd=folder, stdin=theirs, stdout=theirs, stderr=theirs, env=variables | {
-                "PS1": "", "PROMPT_COMMAND": 'echo "[status $?]"', "TERM": "dumb", "HISTFILE": "",
-                "VIRTUAL_ENV_DISABLE_PROMPT": "1"})
+                "TERM": "dumb", "HISTFILE": "", "VIRTUAL_ENV_DISABLE_PROMPT": "1"})
         os.close(theirs)
         self._output = b""
         self._seen = 0      # how much of `text` has been matched
@@ -45,8 +50,8 @@ class Shell:
         for pid in self.processes():
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
-        self._bash.kill()
-        self._bash.wait()
+        self._shell.kill()
+        self._shell.wait()
         os.close(self._screen)
 
     @property
@@ -61,7 +66,7 @@ class Shell:
             with contextlib.suppress(OSError):      # it has just ended
                 fields = (path / "stat").read_bytes().rpartition(b")")[2].split()
                 parents[int(path.name)] = int(fields[1])
-        found = [self._bash.pid]
+        found = [self._shell.pid]
         for pid in found:
             found += [child for child, parent in parents.items() if parent == pid]
         return found[1:]
