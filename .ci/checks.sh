@@ -7,7 +7,7 @@
 # prints their times, the end of each failure, a list of all failures, and `N passed, N failed`.
 
 LIMIT_S=1800            # a guard against a check that hangs
-IDLE_LIMIT_S=3600       # the same for `when_idle`, whose checks wait for all others
+NEWEST_PYTHON=3.15
 SCHEMATHESIS=schemathesis==4.32.5
 BUILD=build==1.6.1
 BOTO3=(boto3==1.45.8 botocore==1.45.8)
@@ -28,9 +28,29 @@ check() {
     start_check "$@"
 }
 
+# Such a check may wait for the CPU for any time, so its guard counts only CPU time.
 when_idle() {
-    LIMIT_S=$IDLE_LIMIT_S start_check "$1" nice -n 19 "${@:2}"
+    local cpu_limit_s=$LIMIT_S
+    LIMIT_S=0 start_check "$1" at_lowest_priority "$cpu_limit_s" "${@:2}"
     idle_pids[started]=$!
+}
+
+# at_lowest_priority CPU_SECONDS COMMAND...
+at_lowest_priority() {
+    ulimit -t "$1"
+    exec nice -n 19 "${@:2}"
+}
+
+# Wait for all checks. When only those of `when_idle` are left, give them the usual priority, so
+# that other programs on the machine cannot starve them. Only root may do that.
+wait_for_checks() {
+    while [ -n "$(jobs -pr)" ]; do
+        if [ "$(used_slots)" -eq 0 ]; then
+            cat "$work"/*.group | xargs -r renice "$(nice)" -g
+        fi >/dev/null 2>&1
+        sleep 1
+    done
+    wait
 }
 
 used_slots() {
@@ -69,8 +89,10 @@ run_check() {
     # bash runs exported functions too.
     timeout --kill-after=10 "$LIMIT_S" bash -c '"$@"' check "$@" >>"$prefix.log" 2>&1 </dev/null &
     trap 'kill $!; wait; exit 1' INT TERM
+    echo "$!" >"$prefix.group"      # `timeout` starts a process group
     wait "$!"
     status=$?
+    rm "$prefix.group"
     [ "$status" -eq 0 ] || verdict="FAILED with status $status after"
     echo "== $name $verdict $((SECONDS - began)) s" >>"$prefix.log"
     times >"$prefix.times"
@@ -115,7 +137,7 @@ count_tests() {
 }
 
 finish() {
-    wait
+    wait_for_checks
     [ "$started" -gt 0 ] || { echo "0 passed, 0 failed"; exit; }       # all were skipped
     echo "== seconds and CPU seconds of each check; all together took $SECONDS s"
     cat "$work"/*.result | cut -d ' ' -f 3- | sort -rn | sed 's/ /\t/; s/ /\t/'
@@ -158,6 +180,17 @@ prefer_system_python() {
     echo "== $(python3 -VV)"
 }
 
+# Print the path of a Python of that VERSION: from PATH or pyenv, or else installed by micromamba.
+find_python() {
+    local python
+    for python in "python$1" "${PYENV_ROOT:-$HOME/.pyenv}/versions/$1".*/bin/python3; do
+        "$python" -c '' 2>/dev/null && echo "$python" && return
+    done
+    command -v micromamba >/dev/null &&
+        micromamba create --yes --quiet --prefix "$work/python$1" -c conda-forge "python=$1" >&2 &&
+        echo "$work/python$1/bin/python3"
+}
+
 # Install Python PACKAGES into a temporary environment, DIRECTORY.
 install_python() {
     local directory=$1
@@ -169,4 +202,4 @@ install_python() {
     "$directory/bin/pip" install --quiet --no-compile "$@"
 }
 
-export -f install_debian unpack_debian install_python
+export -f at_lowest_priority install_debian unpack_debian install_python

@@ -6,9 +6,9 @@ says, and for what it excludes.
 Exit status 0: no answer is another one than the document says. More arguments override the
 defaults: `--seed N` generates other requests.
 
-The seed is fixed, but later requests reuse values from earlier responses, which depend on time:
-schedules tick and messages expire. So the check must pass with any seed. Try several after
-changing a route.
+By default, only the phase `coverage` runs. The phases `fuzzing` and `stateful` cannot be repeated
+even with a fixed seed, because they reuse values from earlier responses, which depend on time.
+`.ci/measure seeds` adds them with `--phases`. Try several seeds after changing a route.
 """
 
 import os
@@ -44,7 +44,7 @@ def main(program: str, more: list[str]) -> int:
             return subprocess.run(
                 [program, "--config-file", f"{HERE}/schemathesis.toml", "run",
                  f"http://{web.address}/openapi.json", "--seed", str(SEED), "--max-examples",
-                 str(EXAMPLES), "--phases", "coverage,fuzzing,stateful", "--exclude-path-regex",
+                 str(EXAMPLES), "--phases", "coverage", "--exclude-path-regex",
                  LEFT_OUT, "--continue-on-failure", "--no-shrink", "--warnings", "off",
                  "--suppress-health-check", "too_slow", "--request-timeout", str(REQUEST_S),
                  "--generation-database", "none", *more],

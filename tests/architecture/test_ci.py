@@ -41,5 +41,23 @@ class ChoosingTest(unittest.TestCase):
         self.assertIn("no check has 's*e' in its name", error)
 
 
+@unittest.skipUnless(sys.platform == "linux" and shutil.which("bash"), "needs Linux and bash")
+class IdleChecksTest(unittest.TestCase):
+    def verdict(self, limit_s, command):
+        script = f'. .ci/checks.sh; LIMIT_S={limit_s}; when_idle idle sh -c "$1"; finish'
+        done = subprocess.run(["bash", "-c", script, "bash", command], cwd=ROOT, text=True,
+                              capture_output=True, timeout=600, check=False)
+        return done.stdout.splitlines()[-1]
+
+    def test_only_cpu_time_counts_towards_the_limit(self):
+        self.assertEqual(self.verdict(1, 'sleep 2; [ "$(ulimit -t)" = 1 ]'), "1 passed, 0 failed")
+
+    def test_the_last_checks_get_the_usual_priority(self):
+        if subprocess.run(["nice", "-n", "-1", "true"], capture_output=True, check=False).stderr:
+            self.skipTest("only root may raise a priority")
+        waiting = f'until [ "$(nice)" = {os.nice(0)} ]; do sleep 0.1; done'
+        self.assertEqual(self.verdict(60, waiting), "1 passed, 0 failed")
+
+
 if __name__ == "__main__":
     unittest.main()
