@@ -35,7 +35,7 @@ class CoverageTest(unittest.TestCase):
             text = path.read_text("utf-8")
             if spelled.search(text) or client.search(text):
                 found.add(path.name)
-        # `add` has a help text; run.py says what `raftnet cluster` is for.
+        # `add` has a help text; unreachable.py says what `raftnet cluster` is for.
         self.assertEqual(found, {"client/values/advice.py", "client/core/unreachable.py",
                                  "cli/commands/cluster.py:@add"})
 

@@ -98,6 +98,8 @@ class Commands(CommandLineCase):
                          (0, "1\n2\n", ""))
         self.assertEqual(self.run_words('execute("dequeue") -> execute("dequeue", 2)'),
                          (0, "-a\nb\n", ""))
+        self.assertEqual(self.run_words('execute("kv", "put", "k", "-v") -> kv("get", "k")'),
+                         (0, "1\n-v\n", ""))
         self.assertEqual(split_line('execute("size.json")'), [["execute", "--", "size.json"]])
 
     def test_a_wrong_call_says_what_to_type_and_takes_no_message(self):

@@ -13,7 +13,7 @@ import os
 import re
 from collections.abc import Container
 
-from raftnet.cli.commands.catalog import NAMES
+from raftnet.cli.commands.catalog import NAMES, PARENTS
 from raftnet.input.quoting import shown
 
 _CALL_NAMES = {"queue": "enqueue"}
@@ -148,14 +148,21 @@ def _executed_words(values: list[str]) -> list[str]:
 
 def _command_words(name: str, values: list[str]) -> list[str]:
     name = _CALL_NAMES.get(name, name)
+    if name in PARENTS and values:
+        subcommand, *values = values
+        return [name, subcommand, *_as_texts(values)]
     if name == "dequeue" and values:
         if not _COUNT.match(values[0]):
             raise ValueError(f"dequeue takes a number of messages, not {shown(values[0])}: type "
                              "dequeue() for the first message, or `dequeue -q NAME` for another "
                              "queue")
         return [name, "-n", *values]
-    # After --, a text is never mistaken for an option.
-    return [name, "--", *values] if values else [name]
+    return [name, *_as_texts(values)]
+
+
+def _as_texts(values: list[str]) -> list[str]:
+    """After --, a text is never mistaken for an option."""
+    return ["--", *values] if values else []
 
 
 def _parse(text: str) -> ast.expr:
