@@ -56,7 +56,7 @@ class ParallelSuite(unittest.TestSuite):
         return result
 
 
-class ErrorInFork(Exception):
+class RemoteTraceback(Exception):
     """Carries the text of a traceback, which cannot be pickled itself."""
 
 
@@ -110,9 +110,10 @@ class _Fork:
         try:
             calls = self.pipe.recv()
         except EOFError:
-            error = ErrorInFork(f"the process ended with status {self.reap()} before its last test")
+            status = self.reap()
+            error = ChildProcessError(f"the tests' process ended early, with status {status}")
             file = _Subject(type(self._tests[0]).__module__)
-            self._result.addError(file, (ErrorInFork, error, None))
+            self._result.addError(file, (ChildProcessError, error, None))
             return False
         if calls is None:
             self.reap()
@@ -136,10 +137,10 @@ def _run_and_exit(tests: list[unittest.TestCase], sender: "_Sender") -> NoReturn
         atexit._run_exitfuncs()
         sys.stdout.flush()
         sender.send(None)
-    except Exception:       # noqa: BLE001  # this process must never return into the suite
-        traceback.print_exc()
+    except BaseException:   # noqa: BLE001  # after Ctrl-C, this shows where a test hangs
+        sys.__stderr__.write(traceback.format_exc())
     finally:
-        os._exit(0)
+        os._exit(0)         # this process must never return into the suite
 
 
 class _Sender(unittest.TestResult):
@@ -170,7 +171,7 @@ class _Sender(unittest.TestResult):
 
     def _add_traceback(self, method, test, error):
         text = self._exc_info_to_string(error, test).rstrip()
-        self._add(method, test, (ErrorInFork, ErrorInFork(f"\n{text}"), None))
+        self._add(method, test, (RemoteTraceback, RemoteTraceback(f"\n{text}"), None))
 
     def startTest(self, test):
         super().startTest(test)
