@@ -160,10 +160,14 @@ class LeaderRemovalTest(ChangesTestCase):
         """An ordinary election does it then."""
         cluster = self.led([1, 2, 3])
         self.remove_leader(cluster)
-        while not cluster.take(TimeoutNow):
+        for _ in range(100):
+            if cluster.take(TimeoutNow):
+                break
             cluster.deliver(cluster.take())
             for node_id in cluster.nodes:
                 cluster.sync(node_id)
+        else:
+            self.fail("the leader never hands over")
         self.assertIn(self.leader_of(cluster), (2, 3))
 
     def test_never_campaigns_afterwards(self):

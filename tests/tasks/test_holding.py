@@ -60,3 +60,13 @@ class HoldingTest(AppCase):
         wait_until(lambda: len(self.cluster.queued()) == 2, 30, "both are released")
         self.cluster.run()
         self.assertEqual(self.seen, [1, 2])
+
+    def test_a_single_commit_in_an_outage_is_repeated(self):
+        self.enterContext(mock.patch.object(holding, "_PAUSE_S", 0.01))
+        held = self.hold(1)
+        with (mock.patch.object(self.client, "execute", side_effect=NoAnswerError("down", False)),
+              self.assertLogs("raftnet", "ERROR")):
+            held.commit()
+        wait_until(self.cluster.queued, 30, "it is released")
+        self.cluster.run()
+        self.assertEqual(self.seen, [1])
