@@ -4,6 +4,7 @@ Before version 3 of the replicated state a closed session was as any other, and 
 was kept whole.
 """
 
+import functools
 from dataclasses import dataclass, field
 
 from raftnet.config import MachineConfig
@@ -36,10 +37,15 @@ class Kept:
             return REPLY_BYTES
         if self.is_brief:
             return REPLY_BYTES + len(requests.encode_reply_enqueued(1, 1, 1))
-        told = self.told
-        if self.version >= 3:
-            told = [_without_messages(*one) for one in zip(self.pieces, told)]
-        return REPLY_BYTES + len(requests.encode_reply_results(1, told))
+        return REPLY_BYTES + _reply_length(tuple(self.pieces), tuple(self.told), self.version)
+
+
+@functools.lru_cache(maxsize=4096)      # each request adds up all kept replies again
+def _reply_length(pieces: tuple[bytes, ...], told: tuple[Result, ...], version: int) -> int:
+    results = list(told)
+    if version >= 3:
+        results = [_without_messages(*one) for one in zip(pieces, told)]
+    return len(requests.encode_reply_results(1, results))
 
 
 def _without_messages(piece: bytes, result: Result) -> Result:
