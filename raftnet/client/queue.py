@@ -331,10 +331,10 @@ class Queue:
         return self._perform(cancelling.cancel_running(self._caller, self.name, ids) if running
                              else by_id.cancel(self._caller, self._name, ids))
 
-    def promote(self, ids: Iterable[int] | int) -> IdOutcomes:
-        """End the delay of these messages now. Returns a dict that has "promoted", "ready",
-        "leased", "behind" or "unknown" for each id."""
-        return self._perform(by_id.promote(self._caller, self._name, ids))
+    def promote(self, ids: Iterable[int] | int, *, delay: Delay = 0) -> IdOutcomes:
+        """Make these delayed messages ready now, or after `delay`. Returns a dict that has
+        "promoted", "ready", "leased", "behind" or "unknown" for each id."""
+        return self._perform(by_id.promote(self._caller, self._name, ids, delay))
 
     # --- the queue as a whole
 

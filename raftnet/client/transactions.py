@@ -21,7 +21,8 @@ An operation is a dict with one verb; texts are strings, times are seconds, "5m"
     {"configure": QUEUE, "settings": {...}}         the arguments of Queue.configure, also with -
                                                     for _, or the fields of `describe --json`
     {"cancel": QUEUE, "ids": [ID, ...]}             the transaction fails unless all are cancelled
-    {"promote": QUEUE, "ids": [ID, ...]}            the transaction fails unless all were delayed
+    {"promote": QUEUE, "ids": [ID, ...]}            the transaction fails unless all were delayed;
+                                                    more: "delay"
 
 A condition is one of:
 

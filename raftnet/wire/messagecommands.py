@@ -4,6 +4,7 @@ As in commands.py, an encoder returns a command with its length and a decoder ta
 Decoders raise MalformedError.
 
     CANCEL_MESSAGES, PROMOTE    name, u32 count, count x u64 (message ids)
+    PROMOTE_WITH                name, u64 delay_ms, flag since_enqueue, u32 count, count x u64
 
 The result has a byte for each id, in the layout of an ACK's result.
 """
@@ -11,12 +12,14 @@ The result has a byte for each id, in the layout of an ACK's result.
 import struct
 from collections.abc import Sequence
 from enum import IntEnum
+from typing import NamedTuple
 
 from raftnet.errors import MalformedError
 from raftnet.wire import fields, queueresults
 from raftnet.wire.operations import Operation
 
 _U32 = struct.Struct(">I")
+_DELAY = struct.Struct(">QB")
 
 
 class IdOutcome(IntEnum):
@@ -25,8 +28,18 @@ class IdOutcome(IntEnum):
     DONE = 0
     UNKNOWN = 1             # the queue has no such message
     LEASED = 2
-    READY = 3               # of PROMOTE only
-    BEHIND = 4              # of PROMOTE only
+    READY = 3               # only of PROMOTE and PROMOTE_WITH
+    BEHIND = 4              # the same
+
+
+class NewDelay(NamedTuple):
+    """The delay of a PROMOTE_WITH. It starts now, or at the enqueue of each message."""
+
+    delay_ms: int
+    since_enqueue: bool = False
+
+
+NO_DELAY = NewDelay(0)
 
 
 def encode_cancel_messages(queue: bytes, ids: Sequence[int]) -> bytes:
@@ -34,23 +47,40 @@ def encode_cancel_messages(queue: bytes, ids: Sequence[int]) -> bytes:
     return _encode(Operation.CANCEL_MESSAGES, queue, ids)
 
 
-def encode_promote(queue: bytes, ids: Sequence[int]) -> bytes:
-    """Return a command that ends the delay of these messages."""
+def encode_promote(queue: bytes, ids: Sequence[int], delay: NewDelay = NO_DELAY) -> bytes:
+    """Return a command that ends the delay of these messages, or replaces it."""
+    if delay.delay_ms:
+        return _encode(Operation.PROMOTE_WITH, queue, ids, _DELAY.pack(*delay))
     return _encode(Operation.PROMOTE, queue, ids)
 
 
-def _encode(operation: Operation, queue: bytes, ids: Sequence[int]) -> bytes:
-    return fields.encode_command(operation, fields.encode_name(queue),
+def _encode(operation: Operation, queue: bytes, ids: Sequence[int], delay: bytes = b"") -> bytes:
+    return fields.encode_command(operation, fields.encode_name(queue), delay,
                                  struct.pack(f">I{len(ids)}Q", len(ids), *ids))
 
 
 def decode_ids(command: bytes) -> tuple[bytes, tuple[int, ...]]:
-    """Return the queue and the ids of a CANCEL_MESSAGES or PROMOTE."""
+    """Return the queue and the ids of any of these commands."""
     queue, offset = fields.take_name(command)
+    if command[0] == Operation.PROMOTE_WITH:
+        offset += _DELAY.size
+    return queue, _take_ids(command, offset)
+
+
+def _take_ids(command: bytes, offset: int) -> tuple[int, ...]:
     (count,), offset = fields.take(_U32, command, offset)
     if not count or len(command) - offset != 8 * count:
         raise MalformedError("the count of message ids does not fit")
-    return queue, struct.unpack_from(f">{count}Q", command, offset)
+    return struct.unpack_from(f">{count}Q", command, offset)
+
+
+def decode_promote_with(command: bytes) -> tuple[bytes, tuple[int, ...], NewDelay]:
+    """Return the queue, the ids and the delay of a PROMOTE_WITH."""
+    queue, offset = fields.take_name(command)
+    (delay_ms, since_enqueue), offset = fields.take(_DELAY, command, offset)
+    if since_enqueue > 1:
+        raise MalformedError("a flag must be 0 or 1")
+    return queue, _take_ids(command, offset), NewDelay(delay_ms, bool(since_enqueue))
 
 
 def decode_id_outcomes(payload: bytes) -> list[IdOutcome]:

@@ -14,7 +14,7 @@ from raftnet.wire.auth import Role
 # The highest version of the replicated state that this program knows (peers.md, Mixed versions).
 # An operation is added with a version of its own, and is refused everywhere until the
 # membership says that every member knows that version.
-STATE_VERSION = 5
+STATE_VERSION = 6
 # Since this version, stored replies make results smaller, and a shorter window affects stored ids.
 BOUNDED_SINCE = 5
 # Since this version, overflow takes messages that wait behind others, a changed schedule or
@@ -249,6 +249,7 @@ class Operation(IntEnum):
                   waits=True, takes=True, leases=True, may_miss=True)
     SETTLE = Row(60, 5, "settle", Cost(Per.RECEIPT, 500), Memory.RESUMES, _NAMED)
     SCHEDULE_GET = Row(61, 5, "schedule get", Cost(Per.COMMAND), Memory.READS, _NAMED, reads=True)
+    PROMOTE_WITH = Row(62, 6, "promote", Cost(Per.ID), Memory.PROMOTES, _NAMED)
 
 
 ROWS = tuple(operation.row for operation in Operation)

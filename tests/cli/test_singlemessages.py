@@ -228,6 +228,15 @@ class ChangeTest(MessagesCase):
                          {1: "leased", 2: "promoted", 4: "ready", 5: "behind", 99: "unknown"})
         self.assertEqual(self.ids("inspect"), [4, 6, 2])
 
+    def test_promote_with_a_delay(self):
+        self.fill()
+        self.assertEqual(self.typed("promote --delay 2d 6"), (0, "6 promoted\n", ""))
+        now_ms, (message,) = self.queue.inspect(id=6)
+        self.assertEqual(round((message.due_ms - now_ms) / 3_600_000), 48)
+        self.assertEqual(self.typed("promote --delay 31d 6")[0], 2)
+        self.cluster.machine.state_version = 5
+        self.assertIn("needs state version 6", self.typed("promote --delay 1s 6")[2])
+
     def test_the_advice_for_a_dead_letter_works(self):
         self.queue.configure(dead_letter="-my $failed")
         self.fill()

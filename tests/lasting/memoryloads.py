@@ -302,7 +302,7 @@ def leases_that_resume(run):
         yield
 
 
-@load(Op.NACK, Op.PROMOTE)
+@load(Op.NACK, Op.PROMOTE, Op.PROMOTE_WITH)
 def histories(run):
     """Every message fails again and again, each time with a reason of its own."""
     backlog(run, 80, queuecommands.encode_enqueue_with(JOBS, small(), 0, 0, HOUR_MS))
@@ -311,7 +311,9 @@ def histories(run):
             run.do(*[queuecommands.encode_nack([receipt], HOUR_MS, b"%0250d" % receipt[1])
                      for receipt in receipts])
             if number % 2:
-                run.do(messagecommands.encode_promote(JOBS, [each for each, _ in receipts]))
+                ids = [each for each, _ in receipts]
+                run.do(messagecommands.encode_promote(JOBS, ids, messagecommands.NewDelay(HOUR_MS)),
+                       messagecommands.encode_promote(JOBS, ids))
         yield
 
 

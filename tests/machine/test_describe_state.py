@@ -24,7 +24,7 @@ class DescribeTest(MachineCase):
         self.ask(b"C" * 16, 1, queuecommands.encode_lease(b"v", 30, 1, 2000, b"c 1"))
         self.assertEqual(self.lines(2), [
             f"applied up to 4, digest {self.machine.digest:08x}",
-            "replicated time 5 ms, state version 5, next message id 5, next delivery 1",
+            "replicated time 5 ms, state version 6, next message id 5, next delivery 1",
             "2 queues with 4 messages",
             "queue q: 1 message, 300 bytes",
             f'    4 "{"x" * 200}"... (300 bytes) (sent 5 ms)',
@@ -57,7 +57,7 @@ class DescribeTest(MachineCase):
         self.fill()
         self.assertEqual(self.lines(), [
             f"applied up to 7, digest {self.machine.digest:08x}",
-            "replicated time 0 ms, state version 5, next message id 9, next delivery 6",
+            "replicated time 0 ms, state version 6, next message id 9, next delivery 6",
             "2 queues with 7 messages",
             "queue q: 2 messages, 2 bytes, 1 returned, 2 leased, 2 delayed",
             "    settings dead_letter default delivery_limit 2 ttl_ms 0 messages_max 9 bytes_max 0 "

@@ -62,6 +62,7 @@ def samples(name, receipt, second=None):
         schedules.encode_tick(schedules.Tick(name, b"daily", 0, 0, 1, 0)),
         messagecommands.encode_cancel_messages(name, [receipt[0] + 1]),
         messagecommands.encode_promote(name, [receipt[0] + 1]),
+        messagecommands.encode_promote(name, [receipt[0] + 1], messagecommands.NewDelay(1)),
         listings.encode_list_messages(listings.Query(name)), listings.encode_waiters(name, 5),
         receives.encode_receive(name, 1, 0, HOUR_MS, b"", receives.LATE),
         receives.encode_settle(receives.Settle(name, [receipt], None)),

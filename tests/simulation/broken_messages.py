@@ -39,8 +39,8 @@ def _skips_the_gate(gate, name, queue, message, join=GroupsAndJobs.join):
 
 
 def _promotes_all(real):
-    def _promote(operations, name, queue, ids):
-        found = real(operations, name, queue, ids)
+    def _promote(operations, name, queue, ids, **options):
+        found = real(operations, name, queue, ids, **options)
         if IdOutcome.DONE in found.values():
             real(operations, name, queue, [message.id for _, _, message in queue.delayed or ()])
         return found

@@ -10,7 +10,7 @@ from raftnet.node.snapshots.rebuild import Rebuilt
 from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.raft.membership import NO_MEMBERSHIP
 from raftnet.wire import commands, jobs, queuecommands, schedules, topics, transactions
-from raftnet.wire.messagecommands import encode_cancel_messages, encode_promote
+from raftnet.wire.messagecommands import NewDelay, encode_cancel_messages, encode_promote
 from raftnet.wire.requests import NO_SESSION, encode_request
 from tests.machine.driver import A, B
 from tests.machine.histories import HistoryCase
@@ -166,6 +166,13 @@ class ChosenTest(LifeCase):
         self.told(4, delayed, "promoted entry 2.0 time 10 ms",
                   "waits after entry 2 time 10 ms place 3 of 3")
         self.told(5, delayed, "cancelled entry 2.1 time 10 ms")
+
+    def test_promoted_with_a_delay(self):
+        self.follow(1)
+        self.do(queuecommands.encode_enqueue_with(b"q", [b"a"], delay_ms=50))
+        self.do(encode_promote(b"q", [1], NewDelay(90)), encode_cancel_messages(b"q", [1]), at=10)
+        self.told(1, "came entry 1.0 time 0 ms delayed until 50 ms",
+                  "promoted entry 2.0 time 10 ms delay 90 ms", "cancelled entry 2.1 time 10 ms")
 
     def test_much_in_one_entry(self):
         self.follow(1)

@@ -37,7 +37,19 @@ def _encode_page(now_ms, *values):
                                 [_encode_row(*row) for row in rows])
 
 
+def _promote_with_values(command):
+    queue, ids, delay = messagecommands.decode_promote_with(command)
+    return queue, ids, *delay
+
+
+def _encode_promote_with(queue, ids, *delay):
+    return messagecommands.encode_promote(queue, ids, messagecommands.NewDelay(*delay))
+
+
 MESSAGE_LAYOUTS = {
+    ("PROMOTE_WITH",): of_command(
+        _promote_with_values, _encode_promote_with, "queue ids delay_ms since_enqueue", ("count",),
+        count=2, ids=([7, 5], (7, 5))),
     ("CANCEL_MESSAGES",): of_command(
         messagecommands.decode_ids, messagecommands.encode_cancel_messages, "queue ids", ("count",),
         count=2, ids=([7, 5], (7, 5))),

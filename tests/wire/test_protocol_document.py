@@ -330,6 +330,8 @@ class TablesTest(unittest.TestCase):
             Operation.SCHEDULE_GET: schedules.encode_schedule_get(b"q", b"s"),
             Operation.CANCEL_MESSAGES: messagecommands.encode_cancel_messages(b"q", [1]),
             Operation.PROMOTE: messagecommands.encode_promote(b"q", [1]),
+            Operation.PROMOTE_WITH: messagecommands.encode_promote(
+                b"q", [1], messagecommands.NewDelay(1)),
             Operation.LIST_MESSAGES: listings.encode_list_messages(listings.Query(b"q")),
             Operation.RECEIVE: receives.encode_receive(b"q", 1, 0, 1, b"", receives.LATE),
             Operation.SETTLE: receives.encode_settle(receives.Settle(b"q", [(1, 1)], None)),

@@ -43,6 +43,8 @@ COMMANDS = [
     (messagecommands.encode_cancel_messages(b"q", [U64, 1]), messagecommands.decode_ids,
      (b"q", (U64, 1))),
     (messagecommands.encode_promote(LONGEST, [1]), messagecommands.decode_ids, (LONGEST, (1,))),
+    (messagecommands.encode_promote(b"q", [1], messagecommands.NewDelay(9, True)),
+     messagecommands.decode_promote_with, (b"q", (1,), (9, True))),
     (listings.encode_list_messages(QUERY), listings.decode_list_messages, QUERY),
     (listings.encode_waiters(b"q", 9), commands.decode_peek, (b"q", 9)),
     (shards.encode_shards(), commands.decode_nothing, None),

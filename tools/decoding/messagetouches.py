@@ -236,6 +236,12 @@ def _of_ids(piece: bytes, payload: bytes, message_id: int) -> Iterator[Touch]:
         yield Touch(PROMOTED if piece[0] == Operation.PROMOTE else CANCELLED, queue)
 
 
+def _of_promote_with(piece: bytes, payload: bytes, message_id: int) -> Iterator[Touch]:
+    _, _, delay = messagecommands.decode_promote_with(piece)
+    for touch in _of_ids(piece, payload, message_id):
+        yield touch._replace(event=PROMOTED, span_ms=delay.delay_ms)
+
+
 def _of_purge(piece: bytes, payload: bytes, _: int) -> Iterator[Touch]:
     if queueresults.decode_purge_result(payload)[0]:
         yield Touch(PURGED, queuecommands.decode_purge(piece)[0])
@@ -279,4 +285,5 @@ _TOUCHES = {
     Operation.REDRIVE: _of_redrive, Operation.EXECUTE: _of_execute,
     Operation.TRANSACT: _of_transact, Operation.SEND: _of_send, Operation.ACK_WITH: _of_ack_with,
     Operation.CANCEL_MESSAGES: _of_ids, Operation.PROMOTE: _of_ids,
+    Operation.PROMOTE_WITH: _of_promote_with,
     Operation.RECEIVE: _of_receive, Operation.SETTLE: _of_settle}

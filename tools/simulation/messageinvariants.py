@@ -107,8 +107,9 @@ class MessageInvariants:
         promoted = _succeeded(executed, Operation.PROMOTE)
         self._used[PROMOTED] += len(promoted)
         delayed = {number: one.due_ms for number, one in after.items() if one.state == DELAYED}
+        changed = promoted | _succeeded(executed, Operation.PROMOTE_WITH)
         for number, due_ms in self._delayed.items():
-            if due_ms > self._machine.time_ms and number not in promoted and (
+            if due_ms > self._machine.time_ms and number not in changed and (
                     number in delivered or number in after and number not in delayed):
                 self._fail("only a promoted message is ready early",
                            f"{number} was due at {due_ms} ms, and it is {self._machine.time_ms} ms")

@@ -40,8 +40,10 @@ class MessagePicks:
         return messagecommands.encode_cancel_messages(*self._ids(_CANCELLABLE))
 
     def promote(self) -> bytes:
-        """Return a PROMOTE."""
-        return messagecommands.encode_promote(*self._ids(DELAYED))
+        """Return a PROMOTE or a PROMOTE_WITH."""
+        delay = messagecommands.NewDelay(self._random.choice((0, 0, 0, 1, 60, 900)),
+                                         since_enqueue=self._random.random() < 0.5)
+        return messagecommands.encode_promote(*self._ids(DELAYED), delay)
 
     def transaction(self, other: Callable[[], bytes]) -> bytes:
         """Return a transaction that cancels or promotes. Some abort at their last command."""

@@ -49,7 +49,7 @@ class Located(NamedTuple):
 
 
 class ReferenceMessages(ReferenceQueues):
-    """CANCEL_MESSAGES, PROMOTE, LIST_MESSAGES and WAITERS."""
+    """CANCEL_MESSAGES, PROMOTE, PROMOTE_WITH, LIST_MESSAGES and WAITERS."""
 
     def located(self, name: bytes) -> list[Located]:
         """Return all messages of a queue, in the order of a listing."""
@@ -65,11 +65,20 @@ class ReferenceMessages(ReferenceQueues):
     # --- cancel and promote
 
     def prepare_ids(self, command: bytes) -> Prepared:
-        """Prepare a CANCEL_MESSAGES or a PROMOTE."""
+        """Prepare a CANCEL_MESSAGES, PROMOTE or PROMOTE_WITH."""
         name, ids = messagecommands.decode_ids(command)
+        delay = messagecommands.NO_DELAY
+        if command[0] == Operation.PROMOTE_WITH:
+            _, _, delay = messagecommands.decode_promote_with(command)
         if len(ids) > self.config.ids_per_command_max:
             return over_limit(b"ids_per_command_max")
-        change = self._promote if command[0] == Operation.PROMOTE else self._cancel
+        if delay.delay_ms > self.config.delay_ms_max:
+            return over_limit(b"delay_ms_max")
+
+        def change(found: Located) -> IdOutcome:
+            if command[0] == Operation.CANCEL_MESSAGES:
+                return self._cancel(name, found)
+            return self._promote(name, found, delay)
 
         def perform() -> Result:
             if len(ids) > self.moves:
@@ -80,7 +89,7 @@ class ReferenceMessages(ReferenceQueues):
             for number in ids:
                 if number not in outcomes:
                     found = [one for one in self.located(name) if one.message.id == number]
-                    outcomes[number] = change(name, found[0]) if found else IdOutcome.UNKNOWN
+                    outcomes[number] = change(found[0]) if found else IdOutcome.UNKNOWN
             aborts = self.in_list and set(outcomes.values()) != {IdOutcome.DONE}
             return (int(Status.WRONG_STATE) if aborts else OK,
                     queueresults.encode_outcomes_result([outcomes[number] for number in ids]))
@@ -97,15 +106,28 @@ class ReferenceMessages(ReferenceQueues):
         self.fail(name, message, b"", reason=b"cancelled")      # whatever its history says
         return IdOutcome.DONE
 
-    def _promote(self, name: bytes, found: Located) -> IdOutcome:
+    def _promote(self, name: bytes, found: Located, delay: messagecommands.NewDelay) -> IdOutcome:
         if found.state in _NOT_DELAYED:
             return _NOT_DELAYED[found.state]
         message = found.message
+        left_ms = delay.delay_ms
+        if delay.since_enqueue and message.sent_ms:
+            left_ms -= self.now_ms - message.sent_ms
+        if left_ms > 0:
+            self._postpone(name, found, self.now_ms + left_ms)
+            return IdOutcome.DONE
         if found.state == State.SCHEDULED and message.expires_ms and found.due_ms > self.now_ms:
             ttl_ms = message.expires_ms - found.due_ms      # it begins when the delay ends
             message = replace(message, expires_ms=self.now_ms + ttl_ms)
         self.end_delay(name, message)
         return IdOutcome.DONE
+
+    def _postpone(self, name: bytes, found: Located, due_ms: int) -> None:
+        queue, message = self.make(name), found.message
+        queue.delayed = [other for other in queue.delayed if other[1] is not message]
+        if found.state == State.SCHEDULED and message.expires_ms:
+            message = replace(message, expires_ms=message.expires_ms + due_ms - found.due_ms)
+        queue.delayed.append((min(due_ms, message.expires_ms or due_ms), message))
 
     # --- listings
 

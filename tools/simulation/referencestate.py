@@ -65,6 +65,7 @@ class State(ReferenceSchedules, ReferenceReceives, ReferenceMessages, ReferenceT
             Operation.INSPECT_WITH: self._prepare_inspect_with,
             Operation.CANCEL_MESSAGES: self.prepare_ids,
             Operation.PROMOTE: self.prepare_ids,
+            Operation.PROMOTE_WITH: self.prepare_ids,
             Operation.LIST_MESSAGES: self.prepare_list_messages,
             Operation.WAITERS: self.prepare_waiters,
             Operation.SUBSCRIBE: self.prepare_subscribe,

@@ -51,7 +51,7 @@ operations, with their optional fields:
                                      the options of the configure command,
                                      such as {"max-messages": 10, "ttl": "5m"}
   {"cancel": QUEUE, "ids": [ID, ...]}
-  {"promote": QUEUE, "ids": [ID, ...]}
+  {"promote": QUEUE, "ids": [ID, ...]}  "delay"
 
 Operations on a RECEIPT also accept a list of receipts.
 One transaction can purge, lease, cancel and promote at most 10000 messages in

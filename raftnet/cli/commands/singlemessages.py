@@ -18,6 +18,7 @@ from raftnet.client.queue import Queue
 from raftnet.client.running import perform
 from raftnet.client.values.checks import queue_name, to_bytes
 from raftnet.client.values.messages import IdOutcomes
+from raftnet.client.values.newdelays import new_delay
 from raftnet.client.values.storedsteps import JobKeys
 from raftnet.config import MachineConfig
 from raftnet.errors import MalformedError, NoAnswerError, RaftnetError, RefusedError
@@ -92,11 +93,14 @@ def _ids_of_group(queue: Queue, group: str) -> list[int]:
     "End the delay of scheduled or retrying messages now. Prints each id with its outcome: "
     "promoted, ready, leased, behind or unknown. Exits with status 1 unless all messages were "
     "promoted. To retry dead letters, use redrive.", QUEUE, _ids(nargs="+"), resume_option(),
-    examples=("promote -q jobs 4 7",))
+    argument("--delay", metavar="TIME", type=kinds.delay, default=0.0, help="make the messages "
+             "ready this long from now instead, which may be later than before"),
+    examples=("promote -q jobs 4 7", "promote -q jobs --delay 10m 4"))
 def promote(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Make delayed messages ready."""
-    status = _change(client, arguments, output, client.queue(arguments.queue).promote,
-                     encode_promote)
+    send = functools.partial(client.queue(arguments.queue).promote, delay=arguments.delay)
+    encode = functools.partial(encode_promote, delay=new_delay(arguments.delay))
+    status = _change(client, arguments, output, send, encode)
     with contextlib.suppress(RaftnetError):     # a hint must not change the exit status
         for number in arguments.ids[:_LOOKUPS_MAX]:
             _say_if_waiting(client, JobKeys(arguments.queue, number), output)

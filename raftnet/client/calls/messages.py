@@ -7,7 +7,13 @@ from typing import TypedDict
 
 from raftnet.client.calls.queues import send_piece
 from raftnet.client.calls.state import CallerState
-from raftnet.client.calls.steps import Question, Steps, needing_version_4, read
+from raftnet.client.calls.steps import (
+    Question,
+    Steps,
+    needing_version,
+    needing_version_4,
+    read,
+)
 from raftnet.client.values.checks import (
     U64_MAX,
     check_count,
@@ -16,6 +22,8 @@ from raftnet.client.values.checks import (
     short_text,
 )
 from raftnet.client.values.messages import IdOutcomes, MessagePage, read_id_outcomes
+from raftnet.client.values.newdelays import new_delay
+from raftnet.client.values.options import Delay
 from raftnet.config import MachineConfig
 from raftnet.errors import ErrorCode, MalformedError, RefusedError
 from raftnet.input.quoting import shown
@@ -188,17 +196,21 @@ def cancel(caller: CallerState, queue: bytes, ids: Iterable[int] | int) -> Steps
                    "cancelled", "cancel needs")
 
 
-def promote(caller: CallerState, queue: bytes, ids: Iterable[int] | int) -> Steps[IdOutcomes]:
-    """Make delayed messages ready."""
-    return _change(caller, partial(messagecommands.encode_promote, queue), check_ids(ids),
-                   "promoted", "promote needs")
+def promote(caller: CallerState, queue: bytes, ids: Iterable[int] | int,
+            delay: Delay = 0) -> Steps[IdOutcomes]:
+    """Make delayed messages ready, now or after this delay."""
+    encode = partial(messagecommands.encode_promote, queue, delay=new_delay(delay))
+    if delay:
+        return _change(caller, encode, check_ids(ids), "promoted", "promote with a delay needs",
+                       version=6)
+    return _change(caller, encode, check_ids(ids), "promoted", "promote needs")
 
 
 def _change(caller: CallerState, encode: Callable[[Sequence[int]], bytes], ids: list[int],
-            done: str, subject: str) -> Steps[IdOutcomes]:
+            done: str, subject: str, version: int = 4) -> Steps[IdOutcomes]:
     found = IdOutcomes()
     for at in range(0, len(ids), _LIMITS.ids_per_command_max):
         some = ids[at:at + _LIMITS.ids_per_command_max]
-        found |= yield from needing_version_4(send_piece(
+        found |= yield from needing_version(version, send_piece(
             caller, encode(some), partial(read_id_outcomes, some, done), at, at > 0), subject)
     return found

@@ -167,6 +167,11 @@ def in_newest_form(caller: CallerState, command: bytes, ask: Callable[[bytes], R
 
 
 def needing_version_4(operation: Operation[Any], subject: str) -> Steps[Any]:
+    """`needing_version` for the most common case."""
+    return needing_version(4, operation, subject)
+
+
+def needing_version(version: int, operation: Operation[Any], subject: str) -> Steps[Any]:
     """Run an operation that older clusters refuse. The error then begins with `subject`."""
     try:
         if isinstance(operation, (Command, Question)):
@@ -175,6 +180,6 @@ def needing_version_4(operation: Operation[Any], subject: str) -> Steps[Any]:
     except RefusedError as error:
         if not is_too_old(error):
             raise
-        raise RefusedError(error.code, f"{subject} state version 4, which at least one node does "
-                           "not support: upgrade raftnet on all nodes (`status` shows their "
-                           "versions)", status=error.status) from error
+        raise RefusedError(error.code, f"{subject} state version {version}, which at least one "
+                           "node does not support: upgrade raftnet on all nodes (`status` shows "
+                           "their versions)", status=error.status) from error

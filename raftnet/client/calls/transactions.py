@@ -9,6 +9,7 @@ from raftnet.client.values.checks import (U64_MAX, bounded_count, bounded_millis
                                           reason_text, short_text)
 from raftnet.client.values.messages import (Enqueued, KeyItem, Message, Purged, QueueSize,
                                             read_id_outcomes, read_ids, read_messages)
+from raftnet.client.values.newdelays import new_delay
 from raftnet.client.values.options import tag_text
 from raftnet.client.values.payloads import json_data, json_list
 from raftnet.client.values.receipts import Receipts, parse_receipt, parse_receipts, read_leased
@@ -294,6 +295,11 @@ def _by_id(encode, done: str, queue, ids) -> tuple[bytes, Reader]:
     return encode(queue_name(queue), found), partial(read_id_outcomes, found, done)
 
 
+def _promote(queue, ids, delay=0) -> tuple[bytes, Reader]:
+    encode = partial(messagecommands.encode_promote, delay=new_delay(delay))
+    return _by_id(encode, "promoted", queue, ids)
+
+
 # verb -> what encodes it, what it may have beside it, what it must have
 _VERBS = {
     "enqueue": (_enqueue, ("messages", "json", "priority", "delay", "ttl", "dedup", "group",
@@ -313,7 +319,7 @@ _VERBS = {
     "purge": (_purge, ("limit", "leased"), ()),
     "configure": (_configure, (), ("settings",)),
     "cancel": (partial(_by_id, messagecommands.encode_cancel_messages, "cancelled"), (), ("ids",)),
-    "promote": (partial(_by_id, messagecommands.encode_promote, "promoted"), (), ("ids",)),
+    "promote": (_promote, ("delay",), ("ids",)),
 }
 
 

@@ -1,17 +1,18 @@
-"""CANCEL_MESSAGES and PROMOTE, which change single messages (protocol.md, Single messages).
+"""The commands that cancel and promote single messages (protocol.md, Single messages).
 
 The rules are those of queueoperations.py. The ids are handled in the command's order, and an id
 that is given twice is handled once. In a transaction, each id must succeed.
 """
 
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING
 
 from raftnet.machine.contents import plainbyid
 from raftnet.machine.contents.eventcounts import PURGED, count_events
 from raftnet.machine.contents.groups import was_delivered
 from raftnet.machine.contents.leases import Lease
-from raftnet.machine.contents.message import Message
+from raftnet.machine.contents.message import Message, later
 from raftnet.machine.contents.queue import Queue
 from raftnet.machine.operations.handlers import (
     LIMIT,
@@ -23,7 +24,7 @@ from raftnet.machine.operations.handlers import (
     handles,
 )
 from raftnet.wire import jobs, messagecommands, queueresults
-from raftnet.wire.messagecommands import IdOutcome
+from raftnet.wire.messagecommands import NO_DELAY, IdOutcome, NewDelay
 from raftnet.wire.operations import Operation
 
 if TYPE_CHECKING:
@@ -50,6 +51,15 @@ class MessageOperations:
             return LIMIT, b"ids_per_command_max"
         change = self._promote if command[0] == Operation.PROMOTE else self.cancel
         return OK, (self._perform, name, (change, ids))
+
+    @handles(Operation.PROMOTE_WITH)
+    def _prepare_promote_with(self, command: bytes) -> Prepared:
+        name, ids, delay = messagecommands.decode_promote_with(command)
+        if len(ids) > self._executor.config.ids_per_command_max:
+            return LIMIT, b"ids_per_command_max"
+        if delay.delay_ms > self._executor.config.delay_ms_max:
+            return LIMIT, b"delay_ms_max"
+        return OK, (self._perform, name, (partial(self._promote, delay=delay), ids))
 
     def _perform(self, name: bytes, what: tuple[Change, tuple[int, ...]]) -> Result:
         executor = self._executor
@@ -103,18 +113,34 @@ class MessageOperations:
         if message.tags:
             groups_and_jobs.leave(name, queue, message, jobs.FAILED, reason, is_inside)
 
-    def _promote(self, name: bytes, queue: Queue, ids: list[int]) -> dict[int, IdOutcome]:
+    def _promote(self, name: bytes, queue: Queue, ids: list[int],
+                 delay: NewDelay = NO_DELAY) -> dict[int, IdOutcome]:
         found = dict.fromkeys(plainbyid.present(queue, _not_indexed(queue, ids)), IdOutcome.READY)
         for message_id in ids:
             entry = queue.indexed(message_id)
             if isinstance(entry, tuple):
-                self._end_delay(name, queue, entry[0], entry[2])
+                self._replace_delay(name, queue, entry[0], entry[2], delay)
                 found[message_id] = IdOutcome.DONE
             elif isinstance(entry, Lease):
                 found[message_id] = IdOutcome.LEASED
             elif entry is not None:
                 found[message_id] = IdOutcome.BEHIND if queue.is_behind(entry) else IdOutcome.READY
         return found
+
+    def _replace_delay(self, name: bytes, queue: Queue, old_due_ms: int, message: Message,
+                       delay: NewDelay) -> None:
+        now_ms = self._executor.now_ms
+        start_ms = message.sent_ms if delay.since_enqueue and message.sent_ms else now_ms
+        due_ms = later(start_ms, delay.delay_ms)
+        if due_ms <= now_ms:
+            self._end_delay(name, queue, old_due_ms, message)
+            return
+        self._take_delayed(queue, old_due_ms, message)
+        if message.expires_ms and was_delivered(message):
+            due_ms = min(due_ms, message.expires_ms)
+        elif message.expires_ms:
+            message = message.expiring(later(due_ms, message.expires_ms - old_due_ms))
+        self._executor.deliveries.delay(name, queue, due_ms, message)
 
     def _end_delay(self, name: bytes, queue: Queue, due_ms: int, message: Message) -> None:
         executor = self._executor

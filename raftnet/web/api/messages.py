@@ -26,7 +26,16 @@ from raftnet.report.jsonforms import (
 from raftnet.web.api import answers
 from raftnet.web.api.call import Call
 from raftnet.web.api.envelopes import strip_envelopes, without_envelope
-from raftnet.web.api.parameters import IDS, SHORT, flag, number, numbers, read_id, short
+from raftnet.web.api.parameters import (
+    DELAY,
+    IDS,
+    SHORT,
+    flag,
+    number,
+    numbers,
+    read_id,
+    short,
+)
 from raftnet.web.api.routes import IDEMPOTENCY_KEY, Answer, Parameter, Route
 from raftnet.web.api.schemas import LINES, as_json, ref
 from raftnet.web.http.messages import Problem, Response
@@ -228,7 +237,7 @@ def _stops_running(call: Call) -> bool:
 async def promote(call: Call) -> Response:
     """Make delayed messages ready."""
     queue, ids = await _selection(call)
-    return _outcomes(call, await queue.promote(ids), "promoted")
+    return _outcomes(call, await queue.promote(ids, delay=call.given.get("delay", 0)), "promoted")
 
 
 async def _selection(call: Call) -> tuple[AsyncQueue, list[int]]:
@@ -299,5 +308,5 @@ ROUTES = (
     Route("POST", "/queues/{queue}/cancel", cancel, "delete messages that are not leased",
           _changed("cancelled"), (_IDS, _RUNNING), _KEY),
     Route("POST", "/queues/{queue}/promote", promote, "make delayed messages ready now",
-          _changed("promoted"), (_IDS,), _KEY),
+          _changed("promoted"), (_IDS, DELAY), _KEY),
 )

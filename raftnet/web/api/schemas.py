@@ -132,7 +132,8 @@ _OPERATIONS: list[Schema] = [
     _exactly({"purge": _NAME}, {"limit": {"anyOf": [_COUNT, {"type": "null"}]},
                                 "leased": {"type": "boolean"}}),
     _exactly({"configure": _NAME, "settings": ref("GivenSettings")}),
-    _exactly({"cancel": _NAME, "ids": _IDS}), _exactly({"promote": _NAME, "ids": _IDS}),
+    _exactly({"cancel": _NAME, "ids": _IDS}),
+    _exactly({"promote": _NAME, "ids": _IDS}, {"delay": _DELAY}),
 ]
 _CONDITIONS: list[Schema] = [
     _exactly({"kv": _NAME, "equals": _TEXT}), _exactly({"kv": _NAME, "absent": _TRUE}),

@@ -392,13 +392,17 @@ _TEXTS = {
        for operation in Operation if operation.name == "SETTLE"},
     **{operation: _Texts(job_texts.get_schedule, job_texts.schedule_page)
        for operation in Operation if operation.name == "SCHEDULE_GET"},
+    **{operation: _Texts(message_texts.promote_with, message_texts.outcomes,
+                         {Status.WRONG_STATE: message_texts.outcomes})
+       for operation in Operation if operation.name == "PROMOTE_WITH"},
 }
 # The functions above that have a readable form.
 _READABLE = {reader: partial(reader, readable=True) for reader in (
     _dequeue, _enqueue_with, _lease, _nack, _release, _extend, _configure, _purge_with,
     _redrive_with, _kv_put, _token_put, _list, results.delivered_with, results.description,
     results.description_with, results.lease_list, results.inspected, results.inspected_with,
-    _send, job_texts.schedule, job_texts.tick, _receive, _settle, _peek)}
+    _send, job_texts.schedule, job_texts.tick, _receive, _settle, _peek,
+    message_texts.promote_with)}
 
 
 # --- batches

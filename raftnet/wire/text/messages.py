@@ -8,6 +8,7 @@ from raftnet.wire.text.describevalues import (
     describe_list,
     describe_name,
     describe_option,
+    describe_time,
 )
 
 
@@ -15,6 +16,13 @@ def ids(command: bytes) -> str:
     """Return the arguments of a CANCEL_MESSAGES or PROMOTE."""
     queue, found = messagecommands.decode_ids(command)
     return f"{describe_name(queue)} ids {describe_list(map(str, found), len(found))}"
+
+
+def promote_with(command: bytes, readable: bool = False) -> str:
+    """Return the arguments of a PROMOTE_WITH."""
+    _, _, delay = messagecommands.decode_promote_with(command)
+    start = " since enqueue" if delay.since_enqueue else ""
+    return f"{ids(command)} delay {describe_time(delay.delay_ms, readable)}{start}"
 
 
 def outcomes(payload: bytes) -> str:

@@ -1,4 +1,4 @@
-"""CANCEL_MESSAGES and PROMOTE, and the search for plain messages by id."""
+"""CANCEL_MESSAGES, PROMOTE and PROMOTE_WITH, and the search for plain messages by id."""
 
 import random
 from unittest import mock
@@ -15,6 +15,7 @@ from raftnet.wire import (
 from raftnet.wire.commands import Status
 from raftnet.wire.messagecommands import (
     IdOutcome,
+    NewDelay,
     decode_id_outcomes,
     encode_cancel_messages,
     encode_promote,
@@ -173,6 +174,44 @@ class PromoteTest(MessageCase):
         self.assertEqual(self.promote(late, first), [DONE, DONE])
         self.assertEqual([(each.message, each.state) for each in self.page().messages],
                          [(b"1", "ready"), (b"2", "behind"), (b"3", "behind")])
+
+
+class PromoteWithTest(MessageCase):
+
+    def times(self):
+        return {each.id: (each.due_ms, each.expires_ms) for each in self.page().messages}
+
+    def test_the_expiry_moves_with_the_due_time_unless_the_message_was_delivered(self):
+        self.put(b"retrying", ttl_ms=900)
+        self.nack(self.lease()[0], 800)
+        self.put(b"scheduled", delay_ms=500, ttl_ms=100)
+        self.fine(encode_promote(b"q", [1, 2], NewDelay(20)), 30)
+        self.assertEqual(self.times(), {1: (50, 900), 2: (50, 150)})
+        self.assertEqual(self.machine.next_deadline_ms(), 50)
+        self.fine(encode_promote(b"q", [1, 2], NewDelay(2000)), 40)
+        self.assertEqual(self.times(), {1: (900, 900), 2: (2040, 2140)})
+        self.clock(2040)
+        self.assertEqual(self.ready(), "scheduled")
+
+    def test_a_delay_since_the_enqueue_may_be_over(self):
+        self.clock(10)
+        self.put(b"a", b"b", delay_ms=500, ttl_ms=100)
+        self.fine(encode_promote(b"q", [1], NewDelay(50, since_enqueue=True)), 30)
+        self.fine(encode_promote(b"q", [2], NewDelay(5, since_enqueue=True)), 30)
+        self.assertEqual((self.ready(), self.times()), ("b", {1: (60, 160), 2: (0, 130)}))
+
+    def test_a_transaction_undoes_it(self):
+        ids = self.fill()
+        self.assert_undone(encode_promote(b"q", [ids["scheduled"], ids["retrying"]], NewDelay(9)))
+        self.assertEqual(self.machine.next_deadline_ms(), 500)
+
+    def test_refusals(self):
+        self.assert_results(self.do(encode_promote(b"q", [1], NewDelay(1 << 40)),
+                                    encode_promote(b"q", range(1001), NewDelay(1)),
+                                    encode_promote(b"q", [1], NewDelay(1, 2))),
+                            Status.LIMIT, Status.LIMIT, Status.MALFORMED)
+        self.machine.state_version = 5
+        self.assert_results(self.do(encode_promote(b"q", [1], NewDelay(1))), Status.UNKNOWN)
 
 
 class BothTest(MessageCase):

@@ -77,6 +77,12 @@ class ChangeTest(MessagesCase):
                          (200, {"outcomes": [{"id": c, "outcome": "promoted"}]}))
         self.assertEqual(await self.states(), {c: "ready", d: "delayed"})
 
+    async def test_promote_with_a_delay(self):
+        id = await self.queue.enqueue("a", delay_s=3600)
+        self.assertEqual((await self.post(f"{self.path}/promote?ids={id}&delay=2d")).status, 200)
+        now_ms, (message,) = await self.queue.inspect(id=id)
+        self.assertEqual(round((message.due_ms - now_ms) / 3_600_000), 48)
+
     async def test_a_partial_failure_has_all_outcomes(self):
         a, b = await self.queue.enqueue_batch(["a", "b"])
         await self.queue.lease(600)
