@@ -53,7 +53,8 @@ Parameters = ParamSpec("Parameters")
 Result = TypeVar("Result")
 _KEEP_S = 3600
 # Slow to load, and a program that only enqueues does not need them.
-_FOR_ASYNCIO = "raftnet.client.aio.client", "raftnet.client.workers.loops", "raftnet.tasks.loops"
+_FOR_ASYNCIO = ("raftnet.client.workers.asyncoutages", "raftnet.client.workers.loops",
+                "raftnet.tasks.loops")
 _LIMIT_S_MAX = 1e9
 
 

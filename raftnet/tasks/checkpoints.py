@@ -30,6 +30,7 @@ from raftnet.client.values.storedsteps import (
     unread_results,
     update,
 )
+from raftnet.client.workers import outages
 from raftnet.client.workers.attempts import Cause
 from raftnet.client.workers.control import control_of
 from raftnet.tasks.calls import OPERATIONS_MAX, Operation
@@ -226,9 +227,11 @@ class Checkpoints:
 
     @contextlib.contextmanager
     def guarded(self) -> Iterator[None]:
-        """End the run if a request fails. If it can never succeed, the job is rejected."""
+        """End the run if a request fails. If it can never succeed, the job is rejected. An outage
+        only delays the requests, even after the soft limit."""
         try:
-            yield
+            with outages.retrying_until(self.message, _is_stopped):
+                yield
         except RaftnetError as error:
             self._is_in_doubt |= not _is_without_effect(error)
             self.fail(TaskError(str(error)) if _is_final(error) else error)
@@ -237,6 +240,10 @@ class Checkpoints:
         """End the run with this error, unless it has an earlier one."""
         self.failure = self.failure or error
         raise Leaving from error
+
+
+def _is_stopped(message: LeasedMessage) -> bool:
+    return message.lost or control_of(message).forced is not None
 
 
 def _is_final(error: RaftnetError) -> bool:

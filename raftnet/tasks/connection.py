@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from raftnet.client import Client
 from raftnet.client.core.logs import warn
+from raftnet.client.workers.outages import WorkerClient
 from raftnet.client.workers.reporting import Report, Reporter
 
 if TYPE_CHECKING:
@@ -77,14 +78,19 @@ class Connection:
         import asyncio  # slow to load
         loop = asyncio.get_running_loop()
         if loop not in self._by_loop:
-            from raftnet.client import AsyncClient
             for old in [old for old in list(self._by_loop) if old.is_closed()]:
                 self._by_loop.pop(old, None)
-            client = AsyncClient(self.client.store_endpoint, self.client.timeout_s)
+            client = self._new_async_client()
             self._by_loop[loop] = client, _closing(client)
             await anext(self._by_loop[loop][1])
         send: Callable[[Any], Any] = request
         return await send(self._by_loop[loop][0])
+
+    def _new_async_client(self) -> "AsyncClient":
+        from raftnet.client import AsyncClient
+        from raftnet.client.workers.asyncoutages import AsyncWorkerClient
+        client_class = AsyncWorkerClient if isinstance(self.client, WorkerClient) else AsyncClient
+        return client_class(self.client.store_endpoint, self.client.timeout_s)
 
 
 async def _closing(client: "AsyncClient") -> AsyncGenerator[None, None]:

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 from raftnet.client import Client
+from raftnet.client.workers import outages
 from raftnet.tasks import headers, tracing, unique
 from raftnet.tasks.calls import Call, merged
 from raftnet.tasks.connection import Connection
@@ -54,8 +55,17 @@ def hold(connection: Connection, calls: list[Call[Any]]) -> list[int]:
     if not (open_ones := transactions.open_ones(connection.is_testing)):
         return []
     held = Held(connection, calls)
-    transactions.after_commit(open_ones, held.commit)
+    transactions.after_commit(open_ones, functools.partial(_commit, held))
     return held.ids
+
+
+def _commit(held: Held) -> None:
+    """Even a stopped job waits out an outage here, because its worker may exit right after it."""
+    if (run := active.get()) is None:
+        held.commit()
+        return
+    with outages.retrying_until(run.message, lambda _: False):
+        held.commit()
 
 
 def _request(connection: Connection, calls: list[Call[Any]],

@@ -16,6 +16,7 @@ from raftnet.client.workers import forwarding, functions
 from raftnet.client.workers.application import Application
 from raftnet.client.workers.channel import Channel, Described, Loaded, Startup
 from raftnet.client.workers.functions import Function
+from raftnet.client.workers.outages import WorkerClient
 from raftnet.client.workers.reloading import report_imports
 from raftnet.client.workers.worker import deploying, isolation
 from raftnet.client.workers.worker.runner import Runner
@@ -65,7 +66,8 @@ def _serve(channel: Channel, startup: Startup) -> None:
         channel.send(Loaded(str(error)))
         return
     forwarding.adopt(startup.log_levels or {})
-    with Client(endpoint, startup.timeout_s, nobody=stay_silent) as client:
+    client_class = Client if app is None else WorkerClient
+    with client_class(endpoint, startup.timeout_s, nobody=stay_silent) as client:
         if app is not None:
             app.attach(client)
         if startup.is_first:

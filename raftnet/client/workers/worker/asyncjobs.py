@@ -20,7 +20,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any
 
 from raftnet.client.values.receipts import LeasedMessage
-from raftnet.client.workers import forwarding
+from raftnet.client.workers import forwarding, outages
 from raftnet.client.workers.asyncstop import AsyncStop
 from raftnet.client.workers.attempts import Cause
 from raftnet.client.workers.channel import (
@@ -148,6 +148,7 @@ class AsyncJobs:
         job, error, value, control = _Job(message.delivery), None, None, message._control
         _current.set(job)
         forwarding.delivery.set(job.delivery)
+        outages.begin_job(message)
         task: Any = asyncio.current_task()
         self._owners[task] = job.delivery
         limit_s = self._begin(STARTED_ASYNC, message)

@@ -21,6 +21,7 @@ from raftnet.client.values.endings import (
 )
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.values.results import JobResult
+from raftnet.client.workers import outages
 from raftnet.client.workers.application import Application
 from raftnet.client.workers.attempts import (
     DEFAULT_POLICY,
@@ -172,6 +173,7 @@ class Runner:
     def _call(self, message: LeasedMessage) -> None:
         self._interrupter.begin(control := message._control)
         self._report_start(STARTED, message)
+        outages.begin_job(message)
         threads = threading.enumerate()
         try:
             found = self._function(message) if self._app else interruptibly(self._function, message)

@@ -1,0 +1,34 @@
+"""The asyncio form of outages.WorkerClient. It has its own file because asyncio is slow to load."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from raftnet.client.aio.client import AsyncClient
+from raftnet.client.calls.retrying import PAUSE_S_MIN
+from raftnet.client.calls.steps import Command, Question
+from raftnet.client.workers.outages import Retries
+from raftnet.errors import NoAnswerError, RefusedError
+
+
+class AsyncWorkerClient(AsyncClient):
+    """The AsyncClient of an app in a worker process."""
+
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self._retries = Retries(self)
+
+    async def _send(self, request: Command[Any]) -> Any:
+        return await self._retrying(super()._send, self._retries.resuming(request))
+
+    async def _ask(self, question: Question[Any]) -> Any:
+        return await self._retrying(super()._ask, question)
+
+    async def _retrying(self, send: Callable[[Any], Awaitable[Any]], request: Any) -> Any:
+        while True:
+            try:
+                return await send(request)
+            except (NoAnswerError, RefusedError) as error:
+                if not self._retries.allow(request, error):
+                    raise
+            await asyncio.sleep(PAUSE_S_MIN)

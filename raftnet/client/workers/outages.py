@@ -1,0 +1,118 @@
+"""Lets the requests of a running task outlast an outage, as the requests of its pool do.
+
+A job cannot be settled while its own shard is down, so giving up would only fail finished work.
+Requests to other shards, and those with a time limit of their own, time out as usual.
+"""
+
+import contextlib
+import contextvars
+import time
+from collections.abc import Callable, Iterator
+from typing import Any, NamedTuple
+
+from raftnet.client.base import ClientBase
+from raftnet.client.calls.retrying import PAUSE_S_MIN, RetryRule, may_heal
+from raftnet.client.calls.steps import OPERATION_AT, READ_AT, Command, Question
+from raftnet.client.client import Client
+from raftnet.client.core.logs import warn
+from raftnet.client.core.nodes import Nodes
+from raftnet.client.values.checks import queue_name
+from raftnet.client.values.receipts import LeasedMessage
+from raftnet.errors import ErrorCode, NoAnswerError, RefusedError
+from raftnet.wire.frames import Kind
+from raftnet.wire.slots import slot_of, subjects_of
+
+
+class _Sender(NamedTuple):
+    """The job on whose behalf requests are sent."""
+
+    message: LeasedMessage
+    gives_up: Callable[[LeasedMessage], bool]
+
+
+_sender = contextvars.ContextVar[_Sender | None]("raftnet sender", default=None)
+
+
+def begin_job(message: LeasedMessage) -> None:
+    """From now on, retry the requests of this context until the job is told to stop."""
+    _sender.set(_Sender(message, _should_stop))
+
+
+def _should_stop(message: LeasedMessage) -> bool:
+    return message.cancelled
+
+
+@contextlib.contextmanager
+def retrying_until(message: LeasedMessage,
+                   gives_up: Callable[[LeasedMessage], bool]) -> Iterator[None]:
+    """Retry for longer than usual, to store work that is already done."""
+    token = _sender.set(_Sender(message, gives_up))
+    try:
+        yield
+    finally:
+        _sender.reset(token)
+
+
+class Retries:
+    """Decides which failed requests of one client are retried."""
+
+    def __init__(self, client: ClientBase) -> None:
+        self._routes = client._routes
+        self._rule = RetryRule(self._routes, warn)
+
+    def resuming(self, request: Command[Any]) -> Command[Any]:
+        """Return the command, so that it continues in its session if its outcome is unknown."""
+        def resumes(error: NoAnswerError, shard: Nodes) -> bool:
+            return self._waits_for(request) and self._rule.resumes(request.command, error, shard)
+
+        return request._replace(resumes=request.resumes or resumes)
+
+    def allow(self, request: Command[Any] | Question[Any],
+              error: NoAnswerError | RefusedError) -> bool:
+        """Return whether to send the request again, and if so, log the error."""
+        if isinstance(error, NoAnswerError):
+            is_outage = error.known     # else it may have been executed
+        else:
+            is_outage = may_heal(error) and error.code != ErrorCode.FULL
+        if not (is_outage and self._waits_for(request)):
+            return False
+        self._rule.pause_after(error, 0.0)
+        return True
+
+    def _waits_for(self, request: Command[Any] | Question[Any]) -> bool:
+        sender = _sender.get()
+        if sender is None or sender.gives_up(sender.message):
+            return False
+        if request.wait_s or request.nodes is not None:     # `nodes`: a part of a routed request
+            return False
+        if isinstance(request, Command):
+            subjects = subjects_of(request.command[OPERATION_AT:])
+        elif request.kind == Kind.READ and request.address is None:
+            subjects = subjects_of(request.body[READ_AT:])
+        else:
+            return False
+        own_shard = self._routes.owner_of(slot_of(queue_name(sender.message.queue)))
+        return {self._routes.owner_of(slot_of(subject)) for subject in subjects} == {own_shard}
+
+
+class WorkerClient(Client):
+    """The Client of an app in a worker process. Outside of jobs, it is an ordinary Client."""
+
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self._retries = Retries(self)
+
+    def _send(self, request: Command[Any], stop: Any = None) -> Any:
+        return self._retrying(super()._send, self._retries.resuming(request), stop)
+
+    def _ask(self, question: Question[Any]) -> Any:
+        return self._retrying(super()._ask, question)
+
+    def _retrying(self, send: Callable[..., Any], request: Any, *more: Any) -> Any:
+        while True:
+            try:
+                return send(request, *more)
+            except (NoAnswerError, RefusedError) as error:
+                if not self._retries.allow(request, error):
+                    raise
+            time.sleep(PAUSE_S_MIN)
