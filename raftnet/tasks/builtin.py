@@ -10,7 +10,7 @@ from raftnet.client.workers.attempts import CRASH, NO_SUCH_TASK, Cause, ending_o
 from raftnet.client.workers.failures import NOTICE
 from raftnet.client.workers.interrupting import interruptibly
 from raftnet.tasks.calls import checked_fields
-from raftnet.tasks.holding import TIMER
+from raftnet.tasks.holding import TIMER, promote_committed
 from raftnet.tasks.run import Definition, Owner, Run, is_async
 from raftnet.tasks.signatures import UNTYPED
 
@@ -35,7 +35,7 @@ def run_of(message: LeasedMessage, body: dict[str, Any], app: Owner,
 class _TimerRun(Run):
     def __init__(self, message: LeasedMessage, body: dict[str, Any], app: Owner) -> None:
         def promote(*ids: int) -> None:
-            message.client.queue(message.queue).promote(ids)
+            promote_committed(message.client, message.queue, list(ids))
 
         super().__init__(Definition(promote, UNTYPED, False), message, body, app, {})
         self._hooks = None

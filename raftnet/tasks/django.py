@@ -93,9 +93,9 @@ class Backend(BaseTaskBackend):
         now = (connection := app.connection_for(self)).now()
         (call,) = sending.with_headers([self.bind(task, args, kwargs, now)], app.headers)
         record = new_record(vars(call) | call.options["fields"])
-        delay_s = min(max((record["run_after"] or now) - now, 0), DELAY_MAX_S)
+        call.options["delay"] = min(max((record["run_after"] or now) - now, 0), DELAY_MAX_S)
         (id,) = self.on_commit and sending.hold(connection, [call]) or connection.client.execute(
-            [call.operation(now) | {"delay": delay_s}])[0]
+            [call.operation(now)])[0]
         result = result_of(task, id, record, Status.READY)
         signals.task_enqueued.send(type(self), task_result=result)
         connection.enqueued()

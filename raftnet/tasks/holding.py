@@ -3,24 +3,27 @@
 They have the longest delay, and their field `parent` names a marker key, as in children.py. The
 commit deletes the marker and promotes them. No message runs while its marker exists.
 
-A delay cannot be changed. So a call with a delay of its own is promoted later, by a timer message.
-A worker of 0.1.0 retries that unknown task, and cannot run the call too early.
+A call with a delay of its own gets that delay back at the commit. A cluster below state version 6
+cannot do that, so a timer message promotes the call later. A worker of 0.1.0 retries that unknown
+task, and cannot run the call too early.
 """
 
-import contextlib
 import logging
 import os
 import threading
 import time
-from typing import Any
+from typing import Any, NamedTuple
 
-from raftnet.client import NoAnswerError, RaftnetError, RefusedError, Status
+from raftnet.client import Client, NoAnswerError, RaftnetError, RefusedError, Status
 from raftnet.client.blocking.threads import start_thread
-from raftnet.client.core.logs import NAME, warn
+from raftnet.client.core.logs import NAME
 from raftnet.client.values.checks import bounded_milliseconds
+from raftnet.client.values.newdelays import SinceEnqueue
+from raftnet.client.values.statuses import is_too_old
 from raftnet.config import MachineConfig
+from raftnet.tasks import uncommitted
 from raftnet.tasks.calls import Call, Operation, merged
-from raftnet.tasks.checkpoints import DAY_S, DELAY_MAX_S, Checkpoints, Conflict
+from raftnet.tasks.checkpoints import DELAY_MAX_S
 from raftnet.tasks.children import MARKER_S
 from raftnet.tasks.connection import Connection
 from raftnet.tasks.keys import execute_if
@@ -31,10 +34,28 @@ _PAUSE_S = 1.0
 _Route = tuple[Connection, str]     # with a queue, because only its shard may be down
 
 
+class _Batch(NamedTuple):
+    """Held messages that one command can promote. `due` is the Unix time when their delay ends."""
+
+    queue: str
+    ids: list[int]
+    delay_s: float
+    due: float
+
+    def promote(self) -> Operation:
+        return {"promote": self.queue, "ids": self.ids, "delay": SinceEnqueue(self.delay_s)}
+
+    def timer(self, now: float) -> Operation:
+        options = {"queue": self.queue, "priority": 7, "ttl": DELAY_MAX_S,
+                   "delay": min(max(self.due - now, 0), DELAY_MAX_S)}
+        return Call(TIMER, self.ids, {}, options).operation(now)
+
+
 class Held:
     """Creating it enqueues the calls, with the `ids`."""
 
     error: RaftnetError | None = None       # of the last attempt to release them
+    _is_disturbed = False                   # someone has cancelled or promoted a message
 
     def __init__(self, connection: Connection, calls: list[Call[Any]]) -> None:
         self.connection, now = connection, connection.now()
@@ -44,15 +65,15 @@ class Held:
             raise TypeError("a call with unique or dedup cannot wait for the commit: write "
                             "transaction.on_commit(lambda: task.using(...).enqueue(...))")
         operations = merged(call.operation(now, parent=self._marker) for call in calls)
-        due = [each["delay"] and now + bounded_milliseconds(each["delay"], "delay", "delay_ms_max")
-               / 1000 for each in operations]
+        delays = [bounded_milliseconds(each["delay"], "delay", "delay_ms_max") / 1000
+                  for each in operations]
         _, *found = connection.client.execute([
             {"put": self._marker, "json": [now, len(calls)], "ttl": MARKER_S},
             *(each | {"delay": DELAY_MAX_S} for each in operations)])
         self.ids = [id for ids in found for id in ids]
-        self._parts = [(each["enqueue"], ids[at:at + _IDS_MAX], due_at)
-                       for each, ids, due_at in zip(operations, found, due, strict=True)
-                       for at in range(0, len(ids), _IDS_MAX)]
+        self._batches = [_Batch(each["enqueue"], ids[at:at + _IDS_MAX], delay_s, now + delay_s)
+                         for each, ids, delay_s in zip(operations, found, delays, strict=True)
+                         for at in range(0, len(ids), _IDS_MAX)]
 
     def commit(self) -> None:
         """Let the calls run. The database has committed, so an outage raises no exception."""
@@ -67,26 +88,43 @@ class Held:
 
     def release(self) -> RaftnetError | None:
         """Make one attempt, and return its error."""
-        client, now = self.connection.client, self.connection.now()
-        marked: Operation = {"kv": self._marker, "present": True}
-        promotes = [{"promote": queue, "ids": ids} for queue, ids, due in self._parts if due <= now]
-        operations = [{"delete": self._marker}, *(
-            Call(TIMER, ids, {}, {"queue": queue, "priority": 7, "delay": min(
-                due - now, DELAY_MAX_S)}).operation(now)
-            for queue, ids, due in self._parts if due > now)]
         try:
             try:
-                if execute_if(client, marked, operations + promotes) is not None:
-                    return None
-            except RefusedError as error:       # someone has cancelled or promoted a message
-                if error.status != Status.ABORTED:
+                self._release(promoted=self._batches, timed=[])
+            except RefusedError as error:
+                if not is_too_old(error):
                     raise
-                execute_if(client, marked, operations)
-            for each in promotes:
-                client.queue(each["promote"]).promote(each["ids"])
+                now = self.connection.now()
+                self._release(promoted=[batch._replace(delay_s=0) for batch in self._batches
+                                        if batch.due <= now],
+                              timed=[batch for batch in self._batches if batch.due > now])
         except RaftnetError as error:
             return error
         return None
+
+    def _release(self, promoted: list[_Batch], timed: list[_Batch]) -> None:
+        client = self.connection.client
+        is_held: Operation = {"kv": self._marker, "present": True}
+        operations: list[Operation] = [{"delete": self._marker}]
+        operations += [batch.timer(self.connection.now()) for batch in timed]
+        try:
+            execute_if(client, is_held, operations + [batch.promote() for batch in promoted])
+        except RefusedError as error:
+            if error.status != Status.ABORTED:
+                raise
+            self._is_disturbed = True
+        if not self._is_disturbed:
+            return
+        execute_if(client, is_held, operations)
+        for batch in promoted:
+            promote_committed(client, batch.queue, batch.ids, batch.delay_s)
+
+
+def promote_committed(client: Client, queue: str, ids: list[int], delay_s: float = 0) -> None:
+    """Promote messages whose marker is gone, even if some of them are no longer delayed."""
+    outcomes = client.queue(queue).promote(ids, delay=SinceEnqueue(delay_s))
+    if outcomes.failed:
+        uncommitted.redrive(client, queue, outcomes.failed)
 
 
 class _Late:
@@ -102,7 +140,7 @@ class _Late:
     def outage_of(self, route: _Route) -> RaftnetError | None:
         """Return the error if nobody answers, so that further commits need not wait for it."""
         with self._lock:
-            error = next((held.error for held in self._waiting.get(route, ())), None)
+            error = next((held.error for held in self._waiting.get(route, ()) if held.error), None)
         return error if isinstance(error, NoAnswerError) else None
 
     def add(self, held: Held) -> None:
@@ -139,23 +177,3 @@ def marker_of(body: dict[str, Any]) -> str | None:
     """Return the marker of a message that was held."""
     parent = body.get("parent")
     return parent if isinstance(parent, str) and parent.split("/")[-2:-1] == ["held"] else None
-
-
-def settle_if_uncommitted(store: Checkpoints, marker: str) -> None:
-    """Drop a message that no commit has marked. One that was promoted by hand on its first day is
-    held again instead, because its transaction may still be open."""
-    with store.guarded():
-        if (item := store.message.client.kv_get(marker)) is None:
-            return
-    (since, count), message = item.json(), store.message
-    name, marked = f"job {message.id} of {message.queue}", {"kv": marker, "present": True}
-    with contextlib.suppress(Conflict):
-        if store.now() - since < DAY_S:
-            store.execute([{"release": message, "delay": DELAY_MAX_S}], marked)
-            warn(f"{name} does not run, because its database transaction has not committed: to "
-                 f"run it anyway, delete the key {marker} and promote it again")
-        else:
-            store.execute([{"ack": message}, {"delete": store.keys.result},
-                           *[{"delete": marker}] * (count == 1)], marked)
-            warn(f"{name} is dropped, because its database transaction was rolled back or never "
-                 "reported its commit")

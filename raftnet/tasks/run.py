@@ -51,6 +51,7 @@ from raftnet.tasks import (
     settling,
     surroundings,
     ticks,
+    uncommitted,
     unique,
     wrappers,
 )
@@ -285,7 +286,7 @@ class Run:
         """Settle the message if its task must not run now."""
         if marker := holding.marker_of(self.body):
             self._parent = None
-            holding.settle_if_uncommitted(self.store, marker)
+            uncommitted.settle_if_held(self.store, marker)
         elif self._parent and children.is_orphan(self.store, self._parent):
             children.drop(self.store)
         elif unique.FIELD in self.body:

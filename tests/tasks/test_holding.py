@@ -70,3 +70,56 @@ class HoldingTest(AppCase):
         wait_until(self.cluster.queued, 30, "it is released")
         self.cluster.run()
         self.assertEqual(self.seen, [1])
+
+    def test_several_rolled_back_calls_are_all_dropped(self):
+        self.hold(1, 2, 3)
+        with self.assertLogs("raftnet"):
+            self.cluster.run("31d")
+        self.assertEqual((self.seen, self.messages()), ([], []))
+
+    def test_a_delayed_call_needs_no_further_room_or_rate(self):
+        self.client.queue("shop").configure(rate="1/m", max_messages=3)
+        for held in [self.hold(number, delay=10) for number in range(3)]:
+            held.commit()
+        self.cluster.run(131)
+        self.assertEqual(self.seen, [0, 1, 2])
+
+    def test_a_slow_commit_keeps_the_order_of_a_group(self):
+        first = self.hold(1, group="a", delay=10)
+        self.cluster.run(1)
+        second = self.hold(2, group="a", delay=10)
+        sent_at = self.cluster.now()
+        self.cluster.run(5)
+        with mock.patch.object(self.cluster, "now", return_value=sent_at):
+            first.commit()
+        second.commit()
+        self.cluster.run(5)
+        self.assertEqual(self.seen, [1, 2])
+
+    def test_a_delayed_call_outlasts_the_ttl_of_its_queue(self):
+        queue = self.client.queue("shop")
+        for state_version, message_count in (5, 2), (6, 1):
+            self.client._machine.state_version = state_version
+            queue.configure(ttl=2, paused=True)
+            self.hold(state_version, delay=1, ttl="1h").commit()
+            self.assertEqual(len(self.messages()), message_count)
+            self.cluster.run(10)
+            queue.unpause()
+            self.cluster.run()
+        self.assertEqual((self.seen, self.messages()), ([5, 6], []))
+
+    def test_a_promoted_call_blocks_no_group_and_can_still_commit(self):
+        for state_version in 5, 6:
+            self.client._machine.state_version = state_version
+            for options in {"group": "a"}, {"ttl": 5}, {"group": "a", "delay": "90m"}:
+                self.seen.clear()
+                held = self.hold("held", **options)
+                self.client.queue("shop").promote(held.ids)
+                self.note.using(group="a").enqueue("next")
+                with self.assertLogs("raftnet"):
+                    self.cluster.run("1h")
+                self.assertEqual(self.seen, ["next"])
+                held.commit()
+                self.cluster.run("31m")
+                self.assertEqual((self.seen, self.cluster.dead()), (["next", "held"], []))
+                self.assertEqual(self.note.job(held.ids[0]).state(), "done")
