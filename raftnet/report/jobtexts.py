@@ -52,6 +52,8 @@ def status_text(message: Listed | None, now_ms: int, details: Details, now: floa
         return "has failed, and is a dead letter"
     if details.is_held:
         return "is held: its database transaction is still open, or was rolled back"
+    if details.unstarted:
+        return details.unstarted.text
     if message.waiting and details.steps:
         return waits_text([each for each in details.steps if each["state"] == "waiting"], now)
     return f"is pending: {JobProgress.of(message, now_ms).text}"

@@ -27,9 +27,12 @@ def run_of(message: LeasedMessage, body: dict[str, Any], app: Owner,
         return _FailureRun(message, body, app, known)
     if body["task"] == TIMER:
         return _TimerRun(message, body, app)
-    # The message is retried, because a newer worker may have the task.
-    return Run(_UNKNOWN, message, body, app, known,
-               LookupError(f"{NO_SUCH_TASK}{body['task']!r:.100}"))
+    return unable_run(message, body, app, LookupError(f"{NO_SUCH_TASK}{body['task']!r:.100}"))
+
+
+def unable_run(message: LeasedMessage, body: dict[str, Any], app: Owner, error: Exception) -> Run:
+    """Return a run that fails with this error, and leaves the job to a worker with other code."""
+    return Run(_UNKNOWN, message, body, app, {}, error)
 
 
 class _TimerRun(Run):

@@ -254,9 +254,13 @@ class _DjangoApp(App):
     def __call__(self, message: LeasedMessage) -> object:
         if (body := read_body(message.data)) is None or not self._is_djangos(body):
             return super().__call__(message)
+        try:
+            backend = _backend(new_record(body))
+        except ImproperlyConfigured as error:
+            return builtin.unable_run(message, body, self, error).call()
         databases.close_old()
         try:
-            Delivery(message, body, self, _backend(new_record(body))).run()
+            Delivery(message, body, self, backend).run()
         finally:
             databases.close_old()       # also after the receivers of task_finished
         return None

@@ -48,6 +48,7 @@ from raftnet.tasks import (
     headers,
     holding,
     notes,
+    retrying,
     settling,
     surroundings,
     ticks,
@@ -120,7 +121,7 @@ class Run:
         self.follow_ups: list[Operation] = []
         self.with_ack: list[Operation] = []
         self.reported = b""     # the newest value of `report`
-        self.is_unable = False  # while true, an exception is not the task's fault
+        self.is_unable = False  # while true, an exception means that the task could not start
         self.control = self.store.control
         self.control.policy = task.policy
         self._hooks = Hooks(app.around, lambda: self._fault) if app.around else None
@@ -256,6 +257,7 @@ class Run:
 
     def _call_function(self) -> Any:
         if self._fault is not None:
+            self.is_unable = True
             raise self._fault
         return interruptibly(self.task.function, *self._args, **self._kwargs)
 
@@ -390,16 +392,18 @@ class Run:
         wake its parent if it is dead. So does a job with on_failure, which an older pool does not
         know. Otherwise, and if a request fails here, the pool does."""
         message = self.message
+        is_unstarted = self.is_unable or wrappers.is_refused_call(self.task.function, error)
         self.control.is_own_fault = not (
-            error is self.store.failure or error is self._fault or self.is_unable
-            or wrappers.is_refused_call(self.task.function, error))
+            is_unstarted or error is self.store.failure or error is self._fault)
         if message.settled or is_clean_exit(error):
             return
         if self._commits is not None:
             self._commits.finish()      # the job keeps its own reason, and a retry finds the entry
-        if 0 < (self.task.policy.retries or 0) < message.deliveries and not self.control.forced:
-            with contextlib.suppress(Leaving):
-                self.control.forgiven = self.store.entries.get(FORGIVEN, 0)
+        if not self.control.forced:
+            if is_unstarted:
+                self.control.ending_without_start = retrying.ending_without_start(message, error)
+            else:
+                self._forgive_earlier_attempts()
         settling.prepare_retry(self.store, self.inbox)
         ending = self.control.ending(message, error)
         if self.reported and (ending == CANCELLED or ending.verb == "reject"):
@@ -412,6 +416,17 @@ class Run:
             outcome = (failures.settle_now if self.task.on_failure else settle)(message, ending)
             if outcome == Outcome.DEAD_LETTERED and self._parent:
                 children.wake(message, message.client.execute(children.take_request(message))[0])
+
+    def _forgive_earlier_attempts(self) -> None:
+        """Count a workflow's retries and backoff from its last stored step. The entries are read
+        for this only if the job would otherwise be out of retries."""
+        control, policy, deliveries = self.control, self.task.policy, self.message.deliveries
+        if self.store.is_read or 0 < (policy.retries or 0) < deliveries:
+            with contextlib.suppress(Leaving):
+                control.forgiven = self.store.entries.get(FORGIVEN, 0)
+        if control.forgiven and policy.backoff_s is None:
+            control.queue_backoff_s = retrying.queue_backoff_s(self.message,
+                                                               deliveries - control.forgiven)
 
 
 def is_async(function: Any) -> bool:

@@ -26,7 +26,7 @@ def job_lines(message: Listed, now_ms: int, details: Details) -> list[str]:
         lines.append(f"parent: {_job(*details.parent)}")
     if details.progress:
         lines.append(f"progress: {details.progress}")
-    if details.steps or details.is_held:
+    if details.steps or details.is_held or details.unstarted:
         lines.append(f"job {message.id} {status_text(message, now_ms, details, now)}")
     if details.omitted:
         lines.append(f"    {counted(details.omitted, 'earlier step')} not shown")

@@ -16,6 +16,7 @@ from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.results import JobOutcome, JobProgress
 from raftnet.client.values.storedsteps import Entries, Head, JobKeys
 from raftnet.client.values.timelines import FAILING_MAX, UNREADABLE, excerpt, timeline
+from raftnet.client.values.unstarted import Unstarted
 from raftnet.errors import MalformedError, RefusedError
 from raftnet.wire.jobs import JOB_QUEUE_BYTES_MAX
 from raftnet.wire.listings import Listed
@@ -37,6 +38,7 @@ class Details:
     progress: str | None = None
     parent: JobKeys | None = None
     is_held: bool = False       # until a database transaction commits
+    unstarted: Unstarted | None = None      # while the job waits for that reason
     steps: list[dict[str, Any]] = field(default_factory=list)
     omitted: int = 0
     gaps: list[str] = field(default_factory=list)
@@ -55,6 +57,10 @@ def details(job: JobKeys, message: Listed | None, now: float,
             found.outcome = JobOutcome.of(item.value)
         found.progress = (yield from progress_of([job], local)).get(job)
         yield from _read_steps(job, found, now, local)
+        if message is not None and message.waiting:
+            unstarted = Unstarted.of((yield keys.get(Unstarted.key_of(job), local)))
+            if now < unstarted.until:
+                found.unstarted = unstarted
     with contextlib.suppress(MalformedError, RefusedError, *UNREADABLE):
         marker = json.loads(message.message)["parent"] if message else ""
         if (parent := _PARENT.fullmatch(marker)) and to_bytes(parent[1]):

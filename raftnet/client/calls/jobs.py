@@ -2,6 +2,7 @@
 
 import contextlib
 import math
+import time
 from collections.abc import Callable
 from typing import Any
 
@@ -10,6 +11,7 @@ from raftnet.client.calls.state import CallerState
 from raftnet.client.calls.steps import Command, Question, Steps
 from raftnet.client.core.clocks import clock
 from raftnet.client.values.checks import check_ids, message_data, milliseconds
+from raftnet.client.values.messages import KeyItem
 from raftnet.client.values.options import Delay, Tag
 from raftnet.client.values.payloads import json_data, read_json
 from raftnet.client.values.results import (
@@ -20,6 +22,7 @@ from raftnet.client.values.results import (
 )
 from raftnet.client.values.storedsteps import JobKeys
 from raftnet.client.values.times import Time
+from raftnet.client.values.unstarted import Unstarted
 from raftnet.errors import (
     JobError,
     MalformedError,
@@ -88,6 +91,7 @@ class JobBase:
         raise JobError(f"job {self.id} of the queue {self._queue!r} {text}", state, reason)
 
     def _progress(self) -> Steps[JobProgress]:
+        end = clock() + _PROGRESS_S
         query = listings.Query(self._name, messages.STATES["all"], self.id, body_bytes_max=0)
         try:
             page = yield from messages.read_page(
@@ -97,6 +101,11 @@ class JobBase:
         if not page.messages:
             return JobProgress()
         progress = JobProgress.of(page.messages[0], page.now_ms)
+        if page.messages[0].waiting:
+            key = Unstarted.key_of(JobKeys(self._queue, self.id))
+            unstarted = Unstarted.of((yield from self._get_before(key, end)))
+            if time.time() < unstarted.until:
+                return JobProgress(progress.attempt, unstarted.reason, f"it {unstarted.text}")
         progress.running = page.messages[0].state == "leased"
         return progress
 
@@ -104,11 +113,17 @@ class JobBase:
         end = clock() + _PROGRESS_S
         progress = yield from self._progress()
         with contextlib.suppress(RaftnetError, LookupError, TypeError):     # or a foreign value
-            get = keys.get(JobKeys(self._queue, self.id).progress, None)
-            if (left_s := end - clock()) > 0 and (item := (
-                    yield get._replace(wait_s=min(left_s - self._client.timeout_s, 0.0)))):
+            if item := (yield from self._get_before(JobKeys(self._queue, self.id).progress, end)):
                 progress.value = item.json()["value"]
         return progress
+
+    def _get_before(self, key: str, end: float) -> Steps[KeyItem | None]:
+        """Read a key. Returns None if that fails, or would last beyond this time of `clock`."""
+        with contextlib.suppress(RaftnetError):
+            if (left_s := end - clock()) > 0:
+                wait_s = min(left_s - self._client.timeout_s, 0.0)
+                return (yield keys.get(key, None)._replace(wait_s=wait_s))
+        return None
 
     def _send(self, name: str, value: object, nonce: str) -> Steps[bool]:
         data = message_data(value if isinstance(value, bytes) else json_data(None, value), "event")

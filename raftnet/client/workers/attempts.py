@@ -65,7 +65,7 @@ _FIXED = {
 def ending_of(cause: Cause, error: BaseException | None = None, policy: Policy = DEFAULT_POLICY,
               attempt: int = 1, seed: int = 0, forgiven: int = 0) -> Ending:
     """Return how to settle a message. `error` is the job's exception, or describes the crash.
-    `seed` chooses the jitter, and `forgiven` attempts do not count against the retries."""
+    `seed` chooses the jitter, and `forgiven` attempts count for neither retries nor backoff."""
     if cause in _FINAL:
         return _FINAL[cause]
     verb, delay_s, reason = ending = _FIXED.get(cause) or (
@@ -81,7 +81,7 @@ def ending_of(cause: Cause, error: BaseException | None = None, policy: Policy =
         return Ending("reject", 0.0, reason)
     if delay_s is None and policy.backoff_s is not None:
         jitter = seed * 0x9E3779B9 % 2**32 / 2**32 / 4      # spreads consecutive numbers evenly
-        doubled_s = policy.backoff_s * 2 ** min(attempt - 1, _DOUBLINGS_MAX)
+        doubled_s = policy.backoff_s * 2 ** min(attempt - forgiven - 1, _DOUBLINGS_MAX)
         delay_s = min(round(doubled_s * (1 + jitter), 3), policy.backoff_max_s)
     return Ending("nack", delay_s, reason)
 

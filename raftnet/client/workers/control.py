@@ -20,6 +20,8 @@ class Control:
     pool_wakes_parents = False  # so a child of a gather may leave its acknowledgement to the pool
     is_child = False            # it does that
     forgiven = 0                # attempts before the workflow's last stored step
+    queue_backoff_s: float | None = None        # the queue's backoff without those attempts
+    ending_without_start: Ending | None = None  # set if this worker could not start the job
     interrupt: Callable[["Control"], None] | None = None
     has_no_signal: Callable[[], bool] | None = None     # since its start; only for the main thread
 
@@ -63,9 +65,14 @@ class Control:
 
     def ending(self, message: LeasedMessage, error: BaseException | None) -> Ending:
         """Return how to settle the message of a job that has failed or was stopped."""
+        if self.ending_without_start is not None and self.forced is not Cause.CANCELLED:
+            return self.ending_without_start
         cause = self.forced or (Cause.RAISED if self.is_own_fault else Cause.UNABLE)
-        return ending_of(cause, error, self.policy, message.deliveries, message.delivery,
-                         self.forgiven)
+        ending = ending_of(cause, error, self.policy, message.deliveries, message.delivery,
+                           self.forgiven)
+        if ending.verb == "nack" and ending.delay_s is None:
+            return ending._replace(delay_s=self.queue_backoff_s)
+        return ending
 
 
 def control_of(message: LeasedMessage) -> Control:

@@ -16,6 +16,7 @@ from raftnet.client.workers.interrupting import interruptibly
 from raftnet.errors import RefusedError
 from raftnet.tasks.calls import Operation, dumps
 from raftnet.tasks.checkpoints import DELAY_MAX_S, TaskError
+from raftnet.tasks.hints import signature_of
 from raftnet.tasks.integrations.djangoapi import (
     base,
     signals,
@@ -29,6 +30,7 @@ from raftnet.tasks.integrations.records import (
 )
 from raftnet.tasks.run import Definition, Owner, Run
 from raftnet.tasks.signatures import UNTYPED
+from raftnet.tasks.wrappers import is_refused_call
 
 _CALLERS = (*TASK_CALLERS, "django.tasks.", "django.utils.json.", "django_tasks.", "asgiref.",
             "concurrent.futures.")
@@ -49,7 +51,6 @@ class Delivery:
         self._value = None
         self._run = Run(Definition(self._perform, UNTYPED, False, self._backend.policy), message,
                         body, app, {})
-        self._run.is_unable = True
         self._keep_s = backend.keep_s if message.is_job else 0      # else nobody can find it
 
     def run(self) -> None:
@@ -69,16 +70,19 @@ class Delivery:
 
     def _perform(self, /, *args: Any, **kwargs: Any) -> object:
         message, now = self._message, self._run.connection.now()
-        item = message.client.kv_get(self._key)
+        with self._run.store.guarded():
+            item = message.client.kv_get(self._key)
         record = self._record = item.json() if item else self._record | {"started": now}
         is_new = record["ended"] or record["attempt"] != message.deliveries     # else it resumes
         if is_new:
             record |= {"attempt": message.deliveries, "attempted": now, "ended": None}
             record["workers"].append(f"{socket.gethostname()[:50]}:{os.getpid()}")
-            self._run.store.execute([self._put(KEPT_S)])
+        self._run.is_unable = True
         self._task = task = self._backend.task_of(message.queue, record)
+        _check_arguments(task, args, kwargs)
         self._run.is_unable = False
         if is_new:
+            self._run.store.execute([self._put(KEPT_S)])
             self._send(signals.task_started, Status.RUNNING)
         if task.takes_context:
             running = result_of(task, message.id, record, Status.RUNNING)
@@ -91,6 +95,7 @@ class Delivery:
             if not (is_clean_exit(error) and self._run.control.is_undisturbed):
                 raise
         except Exception as error:      # noqa: BLE001  # a reason names the first frame's file
+            self._run.is_unable = is_refused_call(task.func, error)
             trace = error.__traceback__
             while trace and f"{trace.tb_frame.f_globals.get('__name__')}.".startswith(_CALLERS):
                 trace = trace.tb_next
@@ -129,3 +134,14 @@ class Delivery:
     def _send(self, signal: Any, status: Any) -> None:
         signal.send_robust(type(self._backend), task_result=result_of(
             self._task, self._message.id, self._record, status, self._value))
+
+
+def _check_arguments(task: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
+    """Raise TypeError if this worker's version of the task has other parameters."""
+    if hasattr(task.func, "__wrapped__"):       # a decorator may add or consume arguments
+        return
+    context = [None] if task.takes_context else []
+    try:
+        signature_of(task.func).bind(*context, *args, **kwargs)
+    except TypeError as error:
+        raise TypeError(f"{task.module_path}: {error}") from None

@@ -27,7 +27,7 @@ def outcome_of(job: Job) -> str:
         return "failed"
     if job.outcome != Outcome.DONE or job.ending in _SHUTDOWNS:
         return "interrupted"
-    if verb == "release":
+    if verb == "release" and not job.trace:     # with one, the worker could not start the job
         return "interrupted" if reason else "waiting"
     if verb == "ack":
         return "failed" if job.trace or job.result and job.result.failed else "done"

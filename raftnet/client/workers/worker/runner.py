@@ -232,8 +232,10 @@ class Runner:
         _drop_frames(error, TASK_CALLERS)
         if type(error).__name__ == "BdbQuit":
             warn(isolation.DEBUGGING)
-        has_trace = ("Cancelled" not in type(error).__name__ if ending == CANCELLED
-                     else has_failed(error) and ending.verb != "release")
+        if ending == CANCELLED or message._control.ending_without_start:
+            has_trace = "Cancelled" not in type(error).__name__
+        else:
+            has_trace = has_failed(error) and ending.verb != "release"
         is_retry = has_trace and self._is_newest and is_request(error)
         trace = "".join(traceback.format_exception(error)) if has_trace else ""
         return (Retried if is_retry else Finished)(message.delivery, ending, trace)

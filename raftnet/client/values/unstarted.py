@@ -1,0 +1,34 @@
+"""The record of a job that workers could not start, in the key `QUEUE/unstarted/ID`."""
+
+import json
+from typing import NamedTuple
+
+from raftnet.client.values.messages import KeyItem
+from raftnet.client.values.storedsteps import JobKeys
+
+
+class Unstarted(NamedTuple):
+    """How often it was given back, why, and until which Unix time."""
+
+    deliveries: int = 0
+    reason: str = ""
+    until: float = 0.0
+
+    @staticmethod
+    def key_of(job: JobKeys) -> str:
+        return f"{job.queue}/unstarted/{job.id}"
+
+    @classmethod
+    def of(cls, item: KeyItem | None) -> "Unstarted":
+        """Decode the key. A missing or foreign value is an empty record."""
+        if item is None:
+            return cls()
+        try:
+            fields = json.loads(item.value)
+            return cls(int(fields["deliveries"]), str(fields["reason"]), float(fields["until"]))
+        except (ValueError, TypeError, LookupError, OverflowError, RecursionError):
+            return cls()
+
+    @property
+    def text(self) -> str:
+        return f"waits for a worker that can start it; the last one failed with {self.reason!r}"
