@@ -60,6 +60,7 @@ from raftnet.tasks.calls import Operation, merged
 from raftnet.tasks.checkpoints import FORGIVEN, Checkpoints, Leaving, TaskError
 from raftnet.tasks.connection import Connection
 from raftnet.tasks.events import Inbox
+from raftnet.tasks.expiry import can_expire
 from raftnet.tasks.headers import Source
 from raftnet.tasks.hooks import Hook, Hooks
 from raftnet.tasks.progress import Pending, Progress, enclosing
@@ -82,6 +83,10 @@ class Definition:
     is_async: bool
     policy: Policy = DEFAULT_POLICY
     on_failure: Callable[[RunningJob, str], object] | None = None
+
+
+class _Shutdown(Retry):
+    """A workflow leaves its stopping pool. That uses one of `attempts`, but none of `retries`."""
 
 
 class Owner(Protocol):
@@ -130,6 +135,7 @@ class Run:
         self._has_conditions = bool(self._parent) or unique.FIELD in body or ticks.FIELD in body
         self._fault: Exception | None = fault
         self._result = _NOT_ENCODED
+        self._can_expire: bool | None = None        # read only at a shutdown
         self._identity = message.id, message.deliveries
         try:
             self._args, self._kwargs = task.signature.decode_arguments(
@@ -175,10 +181,18 @@ class Run:
             "transaction was rolled back or never reported a commit: move transaction.atomic into "
             "the step, and rename the step to run it again"))
 
+    @property
+    def needs_expiry(self) -> bool:
+        """Whether to call `read_expiry` before `before_step`."""
+        return self._can_expire is None and Cause.SHUTDOWN in self.control.causes
+
+    def read_expiry(self) -> None:
+        self._can_expire = can_expire(self.store)
+
     def before_step(self, is_async: bool = False) -> None:
         """Leave instead of starting a step, if the job is cancelled or the pool is stopping. A step
         that cleans up after an exception still runs."""
-        causes, attempts = self.control.causes, self.task.policy.attempts
+        causes = self.control.causes
         if not causes or sys.exception() is not None:
             return
         if Cause.CANCELLED in causes:
@@ -186,11 +200,18 @@ class Run:
                 raise error
         elif Cause.SHUTDOWN in causes and not (
                 enclosing.get() or self._commits and self._commits.are_open):
-            if attempts is None:
-                self.progress.waits["shutdown"] = Pending(self.store.now())
-                raise Leaving
-            if self.message.deliveries < attempts:      # its last attempt uses the grace time
-                self.store.fail(Retry(0, ending_of(Cause.SHUTDOWN).reason))
+            self._leave_for_shutdown()
+
+    def _leave_for_shutdown(self) -> None:
+        """Leave the rest to another pool. A job that might not run again uses the grace time."""
+        if self._can_expire is not False:
+            return
+        attempts = self.task.policy.attempts
+        if attempts is None:
+            self.progress.waits["shutdown"] = Pending(self.store.now())
+            raise Leaving
+        if self.message.deliveries < attempts:
+            self.store.fail(_Shutdown(0, ending_of(Cause.SHUTDOWN).reason))
 
     def _check_attempts(self) -> None:
         """Reject a job whose last attempt nobody could report."""
@@ -402,6 +423,8 @@ class Run:
         if not self.control.forced:
             if is_unstarted:
                 self.control.ending_without_start = retrying.ending_without_start(message, error)
+            elif isinstance(error, _Shutdown):
+                self.store.note({FORGIVEN: self.store.entries.get(FORGIVEN, 0) + 1})
             else:
                 self._forgive_earlier_attempts()
         settling.prepare_retry(self.store, self.inbox)

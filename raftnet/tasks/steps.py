@@ -89,6 +89,8 @@ def step(name: str, function: Callable[Parameters, Result], /, *args: Parameters
         annotation, mark = result_annotation(function), UNCOMMITTED + name
         if key not in run.store.entries:
             _check_function("step", name, function)
+            if run.needs_expiry:
+                run.read_expiry()
             run.before_step()
             with run.progress.step(key) as running_step:
                 with run.watching_commits(mark) as uncommitted:
@@ -110,6 +112,8 @@ async def astep(name: str, function: Callable[Parameters, Awaitable[Result]], /,
         await scheduler.turn(key)
         if key not in store.entries:
             _check_function("astep", name, function)
+            if run.needs_expiry:
+                await scheduler.request(run.read_expiry)
             run.before_step(is_async=True)
             async with scheduler.step(key) as running_step:
                 try:
