@@ -5,6 +5,7 @@ only if the inbox still has the version at which it read the events. So either t
 event, or the sender sees the job waiting, and wakes it.
 """
 
+import contextlib
 import json
 from typing import Any
 
@@ -15,10 +16,13 @@ from raftnet.tasks.checkpoints import (
     RENEW_S,
     Checkpoints,
     Conflict,
+    Leaving,
     TaskError,
 )
 from raftnet.tasks.parts import put
-from raftnet.tasks.progress import Pending, TimedOut, is_due
+from raftnet.tasks.progress import TIME, Pending, TimedOut, is_due
+
+_UNFIT = "unfit "       # the prefix of an entry
 
 
 class Inbox:
@@ -29,6 +33,7 @@ class Inbox:
         self._store = store
         self._events: dict[bytes, bytes] = {}       # by key; empty if read or timed out
         self._listed: int | None = None             # the inbox's version before the last listing
+        self._unfit: dict[BaseException, tuple[str, str]] = {}      # the key and name, by error
 
     @property
     def is_used(self) -> bool:
@@ -51,7 +56,45 @@ class Inbox:
                                 in store.message.client.kv_list(f"{store.keys.inbox}/")}
         self._listed, self.is_fresh = version, True
 
-    def receive(self, key: str, name: str, end: float | None) -> Any:
+    def receive(self, key: str, name: str, annotation: Any, end: float | None) -> Any:
+        """Return the event's value, or Pending. Raises TimedOut, or TaskError for a wrong value."""
+        try:
+            entry = self._entry_of(key, name, end)
+            if isinstance(entry, Pending):
+                return self._reconsider(key, name, annotation, entry)
+            return decode(name, entry, annotation)
+        except TaskError as error:
+            self._unfit[error] = key, name
+            raise
+
+    def reopen(self, error: BaseException) -> None:
+        """If a wrong value has failed the job, let it wait for that event again after a redrive."""
+        if isinstance(error, BaseExceptionGroup):
+            for member in error.exceptions:
+                self.reopen(member)
+        elif isinstance(error, TaskError) and error in self._unfit:
+            store = self._store
+            key, name = self._unfit.pop(error)
+            with contextlib.suppress(Leaving):
+                store.save({key: None, TIME + key: None, _UNFIT + key: store.entries.get(key)},
+                           {"delete": store.keys.event(name)})
+
+    def _reconsider(self, key: str, name: str, annotation: Any, pending: Pending) -> Any:
+        """Return the value that was wrong before a redrive, if a deploy has made it fit."""
+        entry = self._store.entries.get(_UNFIT + key, {})
+        if "value" not in entry:
+            return pending
+        event = self._store.keys.event(name)
+        try:
+            value = decode(name, entry, annotation)
+            self._store.save({key: entry, _UNFIT + key: None}, put(event, b""),
+                             when={"kv": event, "absent": True})
+        except (TaskError, Conflict):
+            return pending
+        self._events[event] = b""
+        return value
+
+    def _entry_of(self, key: str, name: str, end: float | None) -> Any:
         """Return the event's entry for `decode`, or Pending. Raises TimedOut."""
         store = self._store
         with store.guarded():

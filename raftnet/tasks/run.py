@@ -427,6 +427,7 @@ class Run:
                 self.store.note({FORGIVEN: self.store.entries.get(FORGIVEN, 0) + 1})
             else:
                 self._forgive_earlier_attempts()
+        self.inbox.reopen(error)
         settling.prepare_retry(self.store, self.inbox)
         ending = self.control.ending(message, error)
         if self.reported and (ending == CANCELLED or ending.verb == "reject"):

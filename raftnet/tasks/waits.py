@@ -10,7 +10,7 @@ from raftnet.client import JobError, MalformedError
 from raftnet.client.core.logs import warn
 from raftnet.client.values.storedsteps import expanded
 from raftnet.client.values.times import FORMS, Time, to_seconds
-from raftnet.tasks import children, events, forms, matching, values
+from raftnet.tasks import children, forms, matching, values
 from raftnet.tasks.calls import Call
 from raftnet.tasks.checkpoints import Leaving, TaskError
 from raftnet.tasks.progress import Pending, enclosing, is_due
@@ -105,8 +105,7 @@ def _receive(run: Run, key: str, name: str, annotation: Any, timeout: Timeout) -
     if isinstance(annotation, Time | datetime):
         raise TaskError(f"the second argument of receive must be a type, not {annotation!r:.100}: "
                         "pass a time as timeout=")
-    entry = run.inbox.receive(key, name, _deadline(timeout, run))
-    return entry if isinstance(entry, Pending) else events.decode(name, entry, annotation)
+    return run.inbox.receive(key, name, annotation, _deadline(timeout, run))
 
 
 # --- gather
