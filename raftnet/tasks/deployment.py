@@ -5,7 +5,7 @@ from collections.abc import Callable
 from datetime import tzinfo
 from typing import Any, NamedTuple
 
-from raftnet.client import Client, MalformedError
+from raftnet.client import Client, MalformedError, RefusedError
 from raftnet.client.core.logs import warn
 from raftnet.client.storedschedules import stored_schedule
 from raftnet.client.values.checks import queue_name
@@ -113,16 +113,37 @@ class Deployment:
         owners = {(queue, old.name): _owner_of(client, queue, old.name)
                   for queue in dict.fromkeys([*queues, *earlier])
                   for old in client.schedules(queue) if old.name.startswith(_PREFIX)}
-        for (queue, name), options in self._schedules.items():
+        refused = []
+        for queue, name in self._schedules:
             if (other := owners.get((queue, name))) not in (None, own):
                 warn(f"the schedule {name!r} of {queue} replaces that of the app {other!r:.100}: "
                      "if you need both, give one of them name=")
-            try:
-                client.queue(queue).schedule(name, **options)
-            except MalformedError as error:
-                raise MalformedError(f"the schedule {name}: {error}") from error
-        if not self.is_complete:
-            return
+            if not self._create(client, queue, name):
+                refused.append((queue, name))
+        if self.is_complete:
+            self._remove_undeclared(client, owners, earlier)
+            if (scheduled := sorted({queue for queue, _ in self._schedules})) != earlier:
+                client.execute([{"put": key, "json": scheduled} if scheduled else {"delete": key}])
+        for queue, name in refused:     # a removal may have made room
+            if not self._create(client, queue, name):
+                warn(f"the schedule {name!r} of {queue} does not run, because the cluster has its "
+                     "maximum number of schedules: remove some, and restart a pool")
+
+    def _create(self, client: Client, queue: str, name: str) -> bool:
+        """Create or replace a declared schedule. Returns False if there is no room for it."""
+        try:
+            client.queue(queue).schedule(name, **self._schedules[queue, name])
+        except MalformedError as error:
+            raise MalformedError(f"the schedule {name}: {error}") from error
+        except RefusedError as error:
+            if error.limit != "schedules_max":
+                raise
+            return False
+        return True
+
+    def _remove_undeclared(self, client: Client, owners: dict[tuple[str, str], object],
+                           earlier: list[str]) -> None:
+        own = self._owner()
         # Schedules of 0.1.0 name no app. They are ours in a queue where we had only such ones.
         unmarked = {*earlier} - {queue for (queue, _), owner in owners.items() if owner == own}
         for (queue, name), owner in owners.items():
@@ -130,8 +151,6 @@ class Deployment:
                     owner == own or owner is None and queue in unmarked):
                 client.queue(queue).unschedule(name)
                 warn(f"removed the schedule {name!r} of {queue}, which the app no longer declares")
-        if (scheduled := sorted({queue for queue, _ in self._schedules})) != earlier:
-            client.execute([{"put": key, "json": scheduled} if scheduled else {"delete": key}])
 
 
 def _owner_of(client: Client, queue: str, name: str) -> object:

@@ -157,10 +157,9 @@ class Run:
 
     @property
     def job(self) -> RunningJob:
-        (id, attempt), tick = self._identity, str(self.body.get("tick"))
-        is_time = tick.isascii() and tick.isdigit() and len(tick) < 20
+        id, attempt = self._identity
         job = RunningJob(self.body["task"], id, self.message.queue, attempt,
-                         int(tick) if is_time else None)
+                         ticks.tick_of(self.body))
         return job._detailed(self.message, self._args, self._kwargs, self.headers)
 
     def warn_once(self, text: str) -> None:
