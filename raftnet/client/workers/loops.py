@@ -2,9 +2,12 @@
 
 import asyncio
 import contextlib
+import contextvars
 import warnings
 from collections.abc import Callable
 from typing import Any
+
+from raftnet.client.workers.threads import WholeJob
 
 
 def loop_of_imports() -> asyncio.AbstractEventLoop:
@@ -17,14 +20,15 @@ def loop_of_imports() -> asyncio.AbstractEventLoop:
 
 
 async def in_thread(function: Callable[..., Any], *args: Any) -> Any:
-    """Like `asyncio.to_thread`, which replaces some exceptions, and hangs after StopIteration."""
+    """Run a job. `asyncio.to_thread` would replace some exceptions, and hang on StopIteration."""
     def call() -> tuple[Any, BaseException | None]:
         try:
             return function(*args), None
         except BaseException as error:  # noqa: BLE001  # raised below
             return None, error
 
-    value, error = await asyncio.to_thread(call)
+    value, error = await asyncio.get_running_loop().run_in_executor(
+        None, WholeJob(contextvars.copy_context().run, call))
     if error is not None:
         raise error
     return value

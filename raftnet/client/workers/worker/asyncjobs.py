@@ -7,7 +7,6 @@ process. Those tasks are not cancelled here, because they may serve a connection
 
 import asyncio
 import contextlib
-import contextvars
 import functools
 import inspect
 import os
@@ -16,13 +15,13 @@ import threading
 import traceback
 import weakref
 from collections.abc import Awaitable, Callable, Iterator
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Future
 from typing import Any
 
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.workers import forwarding, outages
 from raftnet.client.workers.asyncstop import AsyncStop
-from raftnet.client.workers.attempts import Cause
+from raftnet.client.workers.attempts import Cause, ending_of
 from raftnet.client.workers.channel import (
     PROBE,
     STARTED_ASYNC,
@@ -33,38 +32,18 @@ from raftnet.client.workers.channel import (
 from raftnet.client.workers.control import Control
 from raftnet.client.workers.functions import Function
 from raftnet.client.workers.loops import in_thread, loop_of_imports
-from raftnet.client.workers.worker import helpers
+from raftnet.client.workers.threads import Executor, WholeJob
+from raftnet.client.workers.worker import helpers, ownership
 from raftnet.client.workers.worker.isolation import start_thread
+from raftnet.client.workers.worker.ownership import Job
 
 Finish = Callable[[LeasedMessage, object, BaseException | None], None]
 _BLOCKED_S = 0.3            # a loop that runs no callback for so long counts as blocked
 _POLL_S = 0.05
 _HELPERS_S = 0.5            # for the helpers of a cancelled job that has its process to itself
+_THREAD_WAIT_S = 1.0        # then a job that has no thread goes back to its queue
 _SPARE_THREADS = 32         # asyncio's default executor has at most so many
 _NOTHING = contextlib.nullcontext()
-_PROCESS_EVENTS = {"subprocess.Popen", "os.fork", "os.forkpty", "os.posix_spawn", "os.system"}
-
-
-class _Job:
-    """The tasks, executor calls, threads and processes that one job has started."""
-
-    def __init__(self, delivery: int) -> None:
-        self.delivery = delivery
-        self.futures: set[asyncio.Future[Any] | Future[Any]] = set()
-        self.has_processes = False
-        self._earlier_threads = threading.enumerate()
-
-    def add(self, future: "asyncio.Future[Any] | Future[Any]") -> None:
-        self.futures.add(future)
-        future.add_done_callback(self.futures.discard)
-
-    def is_active(self) -> bool:
-        """Return whether any of them may still be running. Every new thread counts as its own."""
-        return (bool(self.futures) or helpers.has_new_threads(self._earlier_threads)
-                or self.has_processes and helpers.has_processes())
-
-
-_current: contextvars.ContextVar[_Job | None] = contextvars.ContextVar("raftnet job", default=None)
 
 
 class AsyncJobs:
@@ -90,7 +69,7 @@ class AsyncJobs:
             self.loop.set_default_executor(_Executor(threads, helpers.EXECUTOR))
         self.loop.set_task_factory(
             functools.partial(self._create_task, self.loop.get_task_factory()))
-        sys.addaudithook(_note_process)
+        sys.addaudithook(ownership.note_start)
 
     def serve(self, function: Function, received: Iterator[Any]) -> None:
         """Start a task for each message. The loop keeps running between jobs."""
@@ -145,8 +124,8 @@ class AsyncJobs:
         self.loop.call_soon_threadsafe(cancel)
 
     async def _run(self, message: LeasedMessage, function: Function) -> None:
-        job, error, value, control = _Job(message.delivery), None, None, message._control
-        _current.set(job)
+        job, error, value, control = Job(message.delivery), None, None, message._control
+        ownership.current.set(job)
         forwarding.delivery.set(job.delivery)
         outages.begin_job(message)
         task: Any = asyncio.current_task()
@@ -161,13 +140,15 @@ class AsyncJobs:
         except BaseException as found:  # noqa: BLE001  # also sys.exit() and cancellation
             error = found
         self._limited.pop(job.delivery, None)
+        if job.whole_call is not None and job.whole_call.cancelled():
+            control.ending_without_start = ending_of(Cause.NOT_STARTED)
         if timer:
             timer.cancel()
         if control.causes:
             await self._await_helpers(job, control.causes, error is not None)
         self._finish(message, value, error)
 
-    async def _await_helpers(self, job: _Job, causes: list[Cause], has_failed: bool) -> None:
+    async def _await_helpers(self, job: Job, causes: list[Cause], has_failed: bool) -> None:
         is_cancelled, end = has_failed and Cause.CANCELLED in causes, self.loop.time() + _HELPERS_S
         while (is_cancelled or Cause.TIME_LIMIT in causes) and job.is_active():
             if is_cancelled and self._is_alone and self.loop.time() > end:
@@ -178,7 +159,7 @@ class AsyncJobs:
                      **options: Any) -> asyncio.Task[Any]:
         task = (earlier(loop, coroutine, **options) if earlier
                 else asyncio.Task(coroutine, loop=loop, **options))
-        if (job := _current.get()) is not None:
+        if (job := ownership.current.get()) is not None:
             self._owners[task] = job.delivery
             job.add(task)
         return task
@@ -199,17 +180,15 @@ async def _in_thread(function: Function, message: LeasedMessage) -> object:
     return found
 
 
-class _Executor(ThreadPoolExecutor):
+class _Executor(Executor):
     """The executor of `asyncio.to_thread`. Cancelling a job does not stop its calls."""
 
     def submit(self, function: Any, /, *arguments: Any, **options: Any) -> Future[Any]:
         future = super().submit(function, *arguments, **options)
-        if (job := _current.get()) is not None:
+        if (job := ownership.current.get()) is not None:
             job.add(future)
+            if isinstance(function, WholeJob):
+                job.whole_call = future
+                if self.lacks_threads:      # cancelling has no effect once the call has begun
+                    asyncio.get_running_loop().call_later(_THREAD_WAIT_S, future.cancel)
         return future
-
-
-def _note_process(event: str, _: object) -> None:
-    """Note that the current job starts a process. This is an audit hook."""
-    if event in _PROCESS_EVENTS and (job := _current.get()) is not None:
-        job.has_processes = True
