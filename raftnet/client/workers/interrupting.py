@@ -1,9 +1,10 @@
 """Interrupter: raises a job's pending exception in the main thread, by means of a signal.
 
 The signal carries nothing. Its handler looks at the job that is running at that moment, so a late
-signal cannot hit the next job. It raises only in the user's code: the innermost frame of raftnet
-must be that of `interruptibly`. Otherwise the signal is repeated, and the job's next call of the
-library raises the exception, because a loop of requests spends almost no time outside of them.
+signal cannot hit the next job. It raises only in the user's code, and not during a call of raftnet
+or of a database library. A commit's callbacks are part of such a call. Otherwise the signal is
+repeated, and the job's next such call raises the exception before it begins, because a loop of
+requests spends almost no time outside of them.
 """
 
 import inspect
@@ -22,12 +23,14 @@ from types import FrameType
 from typing import Any
 
 from raftnet.client.workers.control import Control
+from raftnet.client.workers.databaselibraries import is_in_database_library
 
 # One that programs rarely use: on Linux, on macOS, and on Windows.
 SIGNAL: int = (signal.SIGRTMAX - 3 if sys.platform == "linux"
                else getattr(signal, "SIGURG", 0) or vars(signal)["SIGBREAK"])
 _REPEAT_S = 0.02
 _CLEANUPS = {"__exit__", "__del__", "close", "release"}     # skipping one would leave a lock held
+_DATABASE_CLEANUPS = {"rollback", "set_rollback", "savepoint_rollback", "remove", "putconn"}
 _TRANSPARENT = "Task.__call__"
 
 
@@ -87,16 +90,29 @@ class Interrupter:
     def _on_call(self, frame: FrameType, event: str, _: object) -> None:
         if self._control is None or not self._control.pending:
             sys.setprofile(None)
-        elif (event == "call" and _is_ours(frame) and frame.f_code.co_name not in _CLEANUPS
-              and not frame.f_code.co_flags & (inspect.CO_GENERATOR | inspect.CO_COROUTINE)):
+        elif event == "call" and _can_be_skipped(frame):
             self._raise_in(frame.f_back)
 
     def _raise_in(self, frame: FrameType | None) -> None:
-        while frame is not None and not _is_ours(frame):
+        if frame is not None and frame.f_globals.get("__name__") == "contextlib":
+            return      # a context manager would be entered, but never left
+        while frame is not None and not (_is_ours(frame) or is_in_database_library(frame)):
             frame = frame.f_back
         if (frame is not None and frame.f_code is interruptibly.__code__ and self._control
                 and (error := self._control.take())):
+            self._control.was_interrupted = True
             raise error
+
+
+def _can_be_skipped(call: FrameType) -> bool:
+    """Return whether this is a call of a library that the exception may replace."""
+    name = call.f_code.co_name
+    if name in _CLEANUPS or call.f_code.co_flags & (inspect.CO_GENERATOR | inspect.CO_COROUTINE):
+        return False
+    if is_in_database_library(call):
+        # A private function may be the callback of a weak reference, whose exceptions are ignored.
+        return name[0].isalpha() and name not in _DATABASE_CLEANUPS
+    return _is_ours(call)
 
 
 def _is_ours(frame: FrameType) -> bool:

@@ -9,8 +9,10 @@ from typing import Any
 import django
 from asgiref.sync import sync_to_async
 from django.conf import settings
-from django.db import connections
+from django.db import connections, transaction
 from django.db.backends.signals import connection_created
+
+from raftnet.client.core.logs import warn
 
 _INITIALIZED = {"initialized_only": True} if django.VERSION >= (4, 1) else {}
 _open = weakref.WeakSet[Any]()      # of all threads
@@ -40,10 +42,22 @@ def close_old() -> None:
                 each.close_if_unusable_or_obsolete()
 
 
+def _clean_up() -> None:
+    """Roll back the atomic blocks that a job has left open in this thread, and `close_old`."""
+    for connection in connections.all(**_INITIALIZED) if settings.configured else ():
+        if connection.in_atomic_block:
+            warn(f"a job has left a transaction of the database {connection.alias!r} open, so it "
+                 "is rolled back: use transaction.atomic only with `with`, or as a decorator")
+            for _ in range(len(connection.savepoint_ids) + 1):
+                with contextlib.suppress(Exception):
+                    transaction.atomic(connection.alias).__exit__(Exception, None, None)
+    close_old()
+
+
 async def close_shared() -> None:
     """Do the same in the one thread that runs the queries of all async tasks."""
-    if _idle():
-        await sync_to_async(close_old)()
+    if _open:
+        await sync_to_async(_clean_up)()
 
 
 @contextlib.contextmanager
@@ -56,4 +70,4 @@ def renewing() -> Iterator[None]:
     try:
         yield
     finally:
-        close_old()
+        _clean_up()

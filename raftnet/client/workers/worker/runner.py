@@ -45,6 +45,7 @@ from raftnet.client.workers.channel import (
     message_of,
 )
 from raftnet.client.workers.control import Control
+from raftnet.client.workers.databaselibraries import has_database_library
 from raftnet.client.workers.functions import Function
 from raftnet.client.workers.interrupting import Interrupter, interruptibly
 from raftnet.client.workers.worker import helpers, isolation
@@ -108,6 +109,8 @@ class Runner:
         self._channel.send(Loaded())
         for message in self._receive():
             self._call(message)
+            if message._control.was_interrupted and has_database_library():
+                return      # it may have left a transaction open; the pool starts a new process
 
     def close(self) -> None:
         if self._async_jobs is not None and not self._channel.is_forked:

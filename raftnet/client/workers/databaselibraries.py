@@ -1,0 +1,17 @@
+"""The database libraries that a stopped job must not leave in a broken state."""
+
+import sys
+from types import FrameType
+
+_PACKAGES = ("django.db", "sqlalchemy", "peewee", "psycopg", "psycopg_pool", "psycopg2", "pg8000",
+             "pymysql", "MySQLdb", "mysql.connector", "sqlite3")
+_PREFIXES = tuple(f"{name}." for name in _PACKAGES)
+
+
+def is_in_database_library(frame: FrameType) -> bool:
+    return f"{frame.f_globals.get('__name__')}.".startswith(_PREFIXES)
+
+
+def has_database_library() -> bool:
+    """Return whether this process may have a connection with an open transaction."""
+    return any(name in sys.modules for name in _PACKAGES)
