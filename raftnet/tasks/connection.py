@@ -65,6 +65,10 @@ class Connection:
         """Store a job's progress in the background."""
         self._reporter.add(report)
 
+    def run_loop(self, function: Callable[[], Result]) -> Result:
+        """Call a function that runs an event loop until a job has ended."""
+        return function()
+
     def patience(self, place: str) -> float:
         """Return the share of the usual time for which an await at this place may hold its job."""
         return 1.0

@@ -8,6 +8,7 @@ Producers import this module too, so asyncio, which is slow to load, is imported
 
 import contextlib
 import contextvars
+import functools
 import inspect
 import sys
 import threading
@@ -233,7 +234,8 @@ class Run:
                     try:
                         value = self._call_function()
                         if type(value) is CoroutineType:    # a decorator hides an async function
-                            value = _complete(self.supervise(value), event_loop and event_loop())
+                            value = self.connection.run_loop(functools.partial(
+                                _complete, self.supervise(value), event_loop and event_loop()))
                     except BaseException as error:  # noqa: BLE001  # raised unless it is Leaving
                         self._raise_unless_leaving(error)
                     self._check_outcome(value)

@@ -3,12 +3,13 @@
 import asyncio
 import contextlib
 import contextvars
+import functools
 import inspect
 import sys
 import threading
 import time as wall
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, TypeVar
 
@@ -60,6 +61,12 @@ class TestCluster(Connection):
 
     def report(self, report: reporting.Report) -> None:
         reporting.write([report])
+
+    def run_loop(self, function: Callable[[], Result]) -> Result:
+        if "django.db" not in sys.modules:
+            return function()
+        from raftnet.tasks.integrations import testthreads
+        return testthreads.run_loop(function)
 
     def patience(self, place: str) -> float:
         """A heartbeat beside a sleep of a week would otherwise cost a test more than an hour."""
@@ -149,7 +156,7 @@ class TestCluster(Connection):
             with self._stoppable(message):
                 value = self._app(message)
                 if inspect.iscoroutine(value):
-                    value = self._loop.run(value, context=contextvars.copy_context())
+                    value = self._complete(value)
         except BaseException as error:
             ending = control.ending(message, error)
             ending = ACK if is_clean_exit(error) and ending != CANCELLED else ending
@@ -169,6 +176,9 @@ class TestCluster(Connection):
         self._memory.sweep(message)
         if is_acknowledged(message) and control.has_run:
             self._done += _calls_in([message.data])
+
+    def _complete(self, coroutine: Coroutine[Any, Any, object]) -> object:
+        return self.run_loop(lambda: self._loop.run(coroutine, context=contextvars.copy_context()))
 
     def _run_on_failure(self, failed: LeasedMessage) -> None:
         """Call on_failure before the test gets the task's exception."""
@@ -217,5 +227,8 @@ def _outside_any_loop(function: Callable[[], None]) -> None:
         loop = asyncio.get_running_loop()
     if loop is None:
         return function()
+    if "django.db" in sys.modules:
+        from raftnet.tasks.integrations import testthreads
+        function = functools.partial(testthreads.call_for_async_test, function)
     with ThreadPoolExecutor(1) as thread:
         return thread.submit(contextvars.copy_context().run, function).result()
