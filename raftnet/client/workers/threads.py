@@ -2,7 +2,7 @@
 
 import functools
 import threading
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any
 
 from raftnet.client.core.logs import warn
@@ -17,6 +17,12 @@ class Executor(ThreadPoolExecutor):
     ThreadPoolExecutor would raise an exception, and run the call later all the same."""
 
     lacks_threads = False
+
+    def submit(self, function: Any, /, *arguments: Any, **options: Any) -> Future[Any]:
+        future = super().submit(function, *arguments, **options)
+        if not self._threads and not isinstance(function, WholeJob) and future.cancel():
+            raise RuntimeError("the worker cannot start any thread: raise its limits")
+        return future
 
     def _adjust_thread_count(self) -> None:
         try:

@@ -10,7 +10,6 @@ import contextlib
 import functools
 import inspect
 import os
-import sys
 import threading
 import traceback
 import weakref
@@ -69,7 +68,7 @@ class AsyncJobs:
             self.loop.set_default_executor(_Executor(threads, helpers.EXECUTOR))
         self.loop.set_task_factory(
             functools.partial(self._create_task, self.loop.get_task_factory()))
-        sys.addaudithook(ownership.note_start)
+        ownership.start_tracking()
 
     def serve(self, function: Function, received: Iterator[Any]) -> None:
         """Start a task for each message. The loop keeps running between jobs."""

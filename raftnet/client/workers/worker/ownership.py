@@ -3,6 +3,7 @@
 
 import asyncio
 import contextvars
+import functools
 import sys
 import threading
 import weakref
@@ -12,8 +13,6 @@ from typing import Any
 from raftnet.client.workers.worker import helpers
 
 _PROCESS_EVENTS = {"subprocess.Popen", "os.fork", "os.forkpty", "os.posix_spawn", "os.system"}
-_THREAD_EVENTS = {"_thread.start_new_thread", "_thread.start_joinable_thread"}
-_EVENTS = _PROCESS_EVENTS | _THREAD_EVENTS
 
 
 class Job:
@@ -44,22 +43,30 @@ current = contextvars.ContextVar[Job | None]("raftnet job", default=None)
 _owners = weakref.WeakKeyDictionary[threading.Thread, Job]()
 
 
-def note_start(event: str, arguments: tuple[Any, ...]) -> None:
-    """Note that a job, or one of its threads, starts a thread or process. This is an audit hook."""
-    if event not in _EVENTS:
-        return
-    job = current.get() or _owner_of_this_thread()
-    if job is None:
-        return
-    if event in _PROCESS_EVENTS:
+def start_tracking() -> None:
+    """Note the threads and processes that jobs start from now on. Threads need a wrapper, because
+    Python 3.11 has no audit event for them."""
+    start = threading.Thread.start
+
+    @functools.wraps(start)
+    def note_and_start(thread: threading.Thread) -> None:
+        job = _calling_job()
+        if job is not None and not thread.name.startswith(helpers.EXECUTOR):
+            _owners[thread] = job
+        start(thread)
+
+    threading.Thread.start = note_and_start     # type: ignore[assignment,method-assign]
+    sys.addaudithook(_note_process)
+
+
+def _note_process(event: str, _: object) -> None:
+    if event in _PROCESS_EVENTS and (job := _calling_job()) is not None:
         job.has_processes = True
-        return
-    thread = getattr(arguments[0], "__self__", None)
-    if isinstance(thread, threading.Thread) and not thread.name.startswith(helpers.EXECUTOR):
-        _owners[thread] = job
 
 
-def _owner_of_this_thread() -> Job | None:
+def _calling_job() -> Job | None:
+    if (job := current.get()) is not None:
+        return job
     # threading.current_thread() would register a thread that `threading` has not started.
     for thread in threading.enumerate():
         if thread.ident == threading.get_ident():
