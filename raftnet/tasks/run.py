@@ -127,7 +127,6 @@ class Run:
         self.follow_ups: list[Operation] = []
         self.with_ack: list[Operation] = []
         self.reported = b""     # the newest value of `report`
-        self.is_unable = False  # while true, an exception means that the task could not start
         self.control = self.store.control
         self.control.policy = task.policy
         self._hooks = Hooks(app.around, lambda: self._fault) if app.around else None
@@ -144,6 +143,7 @@ class Run:
                 notes.unpack(body[notes.FIELD]) if notes.FIELD in body else None)
         except Exception as error:  # noqa: BLE001  # raised inside the hooks
             self._args, self._kwargs, self._fault = body["args"], body["kwargs"], fault or error
+        self.is_unable = self._fault is not None        # this worker cannot start the task
 
     @property
     def loops(self) -> "Loops":
@@ -279,7 +279,6 @@ class Run:
 
     def _call_function(self) -> Any:
         if self._fault is not None:
-            self.is_unable = True
             raise self._fault
         return interruptibly(self.task.function, *self._args, **self._kwargs)
 

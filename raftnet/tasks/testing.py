@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import contextvars
-import functools
 import inspect
 import sys
 import threading
@@ -229,6 +228,6 @@ def _outside_any_loop(function: Callable[[], None]) -> None:
         return function()
     if "django.db" in sys.modules:
         from raftnet.tasks.integrations import testthreads
-        function = functools.partial(testthreads.call_for_async_test, function)
+        function = testthreads.in_thread_of_async_test(function)
     with ThreadPoolExecutor(1) as thread:
         return thread.submit(contextvars.copy_context().run, function).result()

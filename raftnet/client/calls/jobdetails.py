@@ -59,7 +59,7 @@ def details(job: JobKeys, message: Listed | None, now: float,
         yield from _read_steps(job, found, now, local)
         if message is not None and message.waiting:
             unstarted = Unstarted.of((yield keys.get(Unstarted.key_of(job), local)))
-            if now < unstarted.until:
+            if unstarted.is_current:
                 found.unstarted = unstarted
     with contextlib.suppress(MalformedError, RefusedError, *UNREADABLE):
         marker = json.loads(message.message)["parent"] if message else ""

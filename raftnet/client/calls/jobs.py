@@ -2,7 +2,6 @@
 
 import contextlib
 import math
-import time
 from collections.abc import Callable
 from typing import Any
 
@@ -104,7 +103,7 @@ class JobBase:
         if page.messages[0].waiting:
             key = Unstarted.key_of(JobKeys(self._queue, self.id))
             unstarted = Unstarted.of((yield from self._get_before(key, end)))
-            if time.time() < unstarted.until:
+            if unstarted.is_current:
                 return JobProgress(progress.attempt, unstarted.reason, f"it {unstarted.text}")
         progress.running = page.messages[0].state == "leased"
         return progress

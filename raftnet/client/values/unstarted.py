@@ -1,6 +1,7 @@
 """The record of a job that workers could not start, in the key `QUEUE/unstarted/ID`."""
 
 import json
+import time
 from typing import NamedTuple
 
 from raftnet.client.values.messages import KeyItem
@@ -28,6 +29,11 @@ class Unstarted(NamedTuple):
             return cls(int(fields["deliveries"]), str(fields["reason"]), float(fields["until"]))
         except (ValueError, TypeError, LookupError, OverflowError, RecursionError):
             return cls()
+
+    @property
+    def is_current(self) -> bool:
+        """The key stays for a while after the job has started, and may wait for other reasons."""
+        return time.time() < self.until
 
     @property
     def text(self) -> str:
