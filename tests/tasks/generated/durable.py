@@ -15,11 +15,11 @@ class Tasks:
 
         @app.task
         def generated(path, number):
-            return _drive(_Run(self, path, number).perform())
+            return drive(Run(self, path, number).perform())
 
         @app.task
         async def async_generated(path, number):
-            return await _Run(self, path, number).perform()
+            return await Run(self, path, number).perform()
 
         self.by_style = {"plain": generated, "async": async_generated}
 
@@ -29,7 +29,7 @@ class Tasks:
         return task.using(queue=queue, **options).bind(path, number)
 
 
-def _drive(coroutine):
+def drive(coroutine):
     try:
         coroutine.send(None)
     except StopIteration as end:
@@ -37,7 +37,7 @@ def _drive(coroutine):
     raise AssertionError("a plain task has awaited something")
 
 
-class _Run(Interpreter):
+class Run(Interpreter):
     def __init__(self, tasks, path, number):
         super().__init__(tasks.world.jobs_of(path)[number], path)
         self.tasks, self.world = tasks, tasks.world
@@ -62,7 +62,7 @@ class _Run(Interpreter):
 
     def do_step(self, path, function):
         return self._call("step", path,
-                          (lambda: _drive(function())) if self.job.style == "plain" else function)
+                          (lambda: drive(function())) if self.job.style == "plain" else function)
 
     def do_sleep(self, path, seconds):
         return self._call("sleep", path, seconds * self.world.wait_scale)

@@ -1,0 +1,10 @@
+"""Seeded combinations of options, on real nodes and pools.
+
+plans.py draws the options of pools, queues, tasks and calls together. application.py declares a
+plan's tasks. running.py runs the plan twice: undisturbed, and with database transactions, deploys,
+older application code, cancelled neighbours and outages. verdict.py compares the two runs.
+"""
+
+from tests import folder_loader
+
+load_tests = folder_loader(__name__)

@@ -1,0 +1,151 @@
+"""Draws a plan: rounds of calls, each with its own pool, queues, tasks and disturbance.
+
+The tables have the values of each option. A drawn limit is never reached, because the rules promise
+nothing then. SHORT_TTL_S is the exception: it ends while its job runs.
+"""
+
+import random
+from typing import NamedTuple
+
+SHORT_TTL_S = 2
+TIMEOUT_S = 5           # of the pools; an outage lasts longer
+DISTURBANCES = ("deploy", "older code", "cancel", "outage")
+
+POOL = {"concurrency": [4, 30, 30], "prefetch": [3, "auto"], "processes": [2], "max_jobs": [60],
+        "time_limit_s": [600], "lease_s": [600], "grace_s": [600], "start_limit_s": [600],
+        "tracebacks": [False]}
+QUEUE = {"dead_letter": ["shop/failed"], "delivery_limit": [0], "ttl": ["1h"],
+         "max_messages": [1000], "max_bytes": ["10M"], "overflow": ["dead-letter"],
+         "dedup_window": ["1h"], "backoff": ["100ms"], "backoff_max": ["500ms"],
+         "expired": ["drop"], "group_limit": [1, 1, 3], "max_leased": [2, 10], "rate": ["50/s"]}
+POLICY = {"retries": [0, 1, 2], "attempts": [1, 1, 2, 10], "retry_on": [OSError, KeyError],
+          "backoff": ["20ms"], "backoff_max": ["50ms"], "time_limit": ["10m"],
+          "soft_limit": ["9m"], "keep": [0, "2h"]}
+TASK = POLICY | {"priority": [3], "ttl": ["1h"], "on_failure": [True]}
+CALL = {"priority": [0, 7], "ttl": ["2h"], "keep": [0, "3h"], "delay": [0.05, 0.7],
+        "at": [0.5], "group": [True], "dedup": [True], "unique": [True], "time_limit": ["8m"],
+        "headers": [{"tenant": "ada"}]}
+DJANGO_CALL = {"priority": [-100, 50], "run_after": [0.5]}
+
+NOT_DRAWN = {
+    "pool": {"messages": "a pool serves the queues of its round",
+             "function": "it is always the app",
+             "setup": "it runs before any job",
+             "burst": "such a pool exits before delayed jobs are due",
+             "reload": "it is a deploy that a file's change starts",
+             "client_for": "it only chooses the cluster"},
+    "queue": {"paused": "no job would run"},
+    "task": {"queue": "each task gets one of its round's queues"},
+    "call": {"queue": "each call uses its task's queue"},
+    "django": {"modules": "it only allows imports",
+               "on_commit": "it is always on, and the calls differ in their transactions",
+               "timeout": "workers use the timeout of their pool"}}
+
+_POOL_DEFAULTS = {"processes": 1, "lease_s": 120, "grace_s": 120}
+_QUEUE_DEFAULTS = {"backoff": "20ms", "backoff_max": "1s", "delivery_limit": 5000}
+
+
+class Action(NamedTuple):
+    """A statement of a task. `verb` names a method of application.Script."""
+
+    verb: str
+    failures: int
+    has_gate: bool      # a disturbance can happen in the middle of it
+
+
+class Series(NamedTuple):
+    """A task, and the calls that are made of it one after another."""
+
+    name: str
+    queue: str
+    is_django: bool
+    is_async: bool
+    in_older_code: str      # "same", "missing" or "fewer parameters"
+    task_options: dict
+    call_options: dict
+    actions: list[Action]
+    paths: list[str]        # each is the argument of one call
+    transaction: str        # "none", "one for each" or "one for all"
+    has_rollback: bool      # a further call is rolled back, and an operator promotes it
+
+    @property
+    def may_expire(self):
+        return self.call_options.get("ttl") == SHORT_TTL_S
+
+
+class Round(NamedTuple):
+    disturbance: str
+    pool: dict
+    queues: dict[str, dict]
+    series: list[Series]
+
+
+def draw(seed, round_count, series_per_round):
+    """Return the rounds of a plan. The disturbances take turns."""
+    chance = random.Random(seed)
+    rounds = []
+    for number in range(round_count):
+        disturbance = DISTURBANCES[number % len(DISTURBANCES)]
+        queues = {f"shop/{number}{letter}": _QUEUE_DEFAULTS | _options(chance, QUEUE)
+                  for letter in "ab"}
+        series = [_series(chance, f"task_{number}_{place}", chance.choice(list(queues)))
+                  for place in range(series_per_round)]
+        pool = _POOL_DEFAULTS | _options(chance, POOL, share=0.6)
+        rounds.append(Round(disturbance, pool, queues, series))
+    return rounds
+
+
+def _options(chance, table, share=0.4):
+    return {name: chance.choice(values) for name, values in table.items()
+            if chance.random() < share}
+
+
+def _series(chance, name, queue):
+    is_django = chance.random() < 0.3
+    transaction = chance.choice(["none", "one for each", "one for all"])
+    if is_django:
+        task_options, call_options = _options(chance, POLICY), _options(chance, DJANGO_CALL)
+    else:
+        task_options, call_options = _options(chance, TASK), _call_options(chance, transaction)
+
+    kind = chance.choice(["plain", "plain", "steps", "steps", "short ttl", "generated"])
+    if kind == "short ttl" and not is_django:
+        call_options["ttl"] = SHORT_TTL_S
+        actions = [Action("step", 0, True), Action("step", 0, False)]
+    else:
+        actions = _actions(chance, kind, task_options)
+
+    suffix = ".g" if kind == "generated" else ""
+    return Series(name, queue, is_django, is_async=chance.random() < 0.5 or kind == "generated",
+                  in_older_code=chance.choice(["same", "missing", "fewer parameters"]),
+                  task_options=task_options, call_options=call_options, actions=actions,
+                  paths=[f"{name}.{call}{suffix}" for call in range(chance.randint(1, 4))],
+                  transaction=transaction,
+                  has_rollback=transaction != "none" and chance.random() < 0.3)
+
+
+def _call_options(chance, transaction):
+    """Leave out the combinations that raftnet refuses."""
+    options = _options(chance, CALL)
+    if "delay" in options:
+        options.pop("at", None)
+    if "dedup" in options or transaction != "none":
+        options.pop("unique", None)
+    if transaction != "none":
+        options.pop("dedup", None)
+    return options
+
+
+def _actions(chance, kind, task_options):
+    if kind == "generated":
+        return [Action("generated", 0, True)]
+    failures = [0, 0, 0, 1, 2]
+    if kind == "plain":
+        verbs = [chance.choice(["effect", "effect", "thread", "enqueue"])]
+    else:
+        verbs = chance.choices(["step", "step", "sleep", "enqueue_step"], k=chance.randint(2, 4))
+        if task_options.get("attempts") == 2:       # leaving at a deploy uses one
+            failures = [0]
+    if chance.random() < 0.4:
+        verbs.append("then")
+    return [Action(verb, chance.choice(failures), chance.random() < 0.6) for verb in verbs]

@@ -1,0 +1,28 @@
+"""Every option is drawn, or listed with the reason why it is not."""
+
+import inspect
+import unittest
+from collections import defaultdict
+
+from raftnet.client.values import settings
+from raftnet.client.workers.pool import WorkerPool
+from raftnet.tasks import app, calls
+from tests.tasks.combined import plans
+
+EXISTING = {"pool": inspect.signature(WorkerPool).parameters, "queue": settings.NAMES,
+            "task": app._Options.__annotations__, "call": calls.Options.__annotations__}
+
+
+class PlansTest(unittest.TestCase):
+    def test_every_option_is_drawn_or_has_a_reason(self):
+        drawn = defaultdict(set)
+        for round in plans.draw(seed=1, round_count=8, series_per_round=15):
+            drawn["pool"].update(round.pool)
+            drawn["queue"].update(*round.queues.values())
+            for series in round.series:
+                if not series.is_django:
+                    drawn["task"].update(series.task_options)
+                    drawn["call"].update(series.call_options)
+        for kind, options in EXISTING.items():
+            with self.subTest(kind):
+                self.assertCountEqual(options, [*drawn[kind], *plans.NOT_DRAWN[kind]])
