@@ -1,0 +1,107 @@
+"""Collects the facts about a run, and compares those of two runs."""
+
+import json
+import re
+from collections import Counter, defaultdict
+
+from tests.tasks.combined import world
+from tests.tasks.combined.application import ROUNDS
+from tests.tasks.combined.calling import ROLLED_BACK
+from tests.tasks.generated import verdict as generated
+
+_KEY = re.compile(r"shop(?:/parts|/\d+[ab])?/(?P<kind>[^/]+)/(?P<id>\d*).*")
+# These keys are about the disturbances themselves, and expire.
+_IGNORED_KINDS = {"raftnet.pools", "tracebacks", "awaited", "unstarted", "stopped"}
+_SERIES = {series.name: (round, series) for round in ROUNDS for series in round.series}
+
+
+class Facts:
+    """All that a finished run has done and left behind."""
+
+    def __init__(self, run):
+        self.by_path = defaultdict(Counter)
+        self.problems = []
+        self._run = run
+        self._paths = {line["id"]: line["path"] for line in run.journal}
+        self._paths |= {id: path for path, id in run.ids.items()}
+        started = {line["path"] for line in run.journal}
+        self.expired = {path for _, series in _SERIES.values() if series.may_expire
+                        for path in series.paths if path not in started}
+        self._add_effects()
+        self._add_messages()
+        self._add_keys()
+        if ROLLED_BACK in started:
+            self.problems.append("a call that was rolled back has run")
+        for round, series in _SERIES.values():
+            self._add_outcomes(series)
+            self._check_order(round, series)
+
+    def _add_effects(self):
+        for line in self._run.journal:
+            if line["event"] == "effect":
+                self.by_path[line["path"]][f"effect {line['name']} {line['headers']}"] += 1
+        for pool in self._run.pools:
+            for attempt in pool.jobs():
+                if attempt["task"].startswith("raftnet.") and attempt["outcome"] == "done":
+                    # Each uses the rate and the room of its queue.
+                    self.by_path["raftnet's own jobs"][attempt["task"]] += 1
+
+    def _add_messages(self):
+        client = self._run.client
+        for queue, _ in client.queues():
+            for message in client.queue(queue).inspect(10_000, state="all")[1]:
+                path = str(json.loads(message.message)["args"][0])
+                self._paths[message.id] = path
+                fact = "dead letter" if message.origin else f"message left {message.state}"
+                self.by_path[path][fact] += 1
+
+    def _add_keys(self):
+        markers = 0
+        for key in self._run.client.kv:
+            kind, id = _KEY.fullmatch(key).groups()
+            path = self._paths.get(int(id or 0))
+            if kind == "held":
+                markers += 1
+            elif kind in ("steps", "events") and self.by_path[path]["dead letter"]:
+                continue        # a redrive needs them
+            elif kind not in _IGNORED_KINDS and path is not None:
+                self.by_path[path][f"key left: {kind}"] += 1
+        if markers > sum(series.has_rollback for _, series in _SERIES.values()):
+            self.problems.append("a committed call has left its marker")
+
+    def _add_outcomes(self, series):
+        for path in series.paths:
+            state, data = self._run.client.queue(series.queue).job(self._run.ids[path]).outcome(0)
+            result = json.loads(data) if state == "done" else None
+            self.by_path[path][f"{state} {json.dumps(result, sort_keys=True)}"] += 1
+            if world.root_of(path) and state != "unknown":
+                journal = [line for line in self._run.journal
+                           if world.root_of(line["path"]) == path]
+                self.problems += generated.of_effects(
+                    world.expected(path), journal, result[0] if result else Exception(data))
+
+    def _check_order(self, round, series):
+        if "group" in series.call_options and round.queues[series.queue].get("group_limit", 1) == 1:
+            runs = [line["path"] for line in self._run.journal
+                    if line["event"] == "run" and line["path"] in series.paths]
+            if runs != sorted(runs):
+                self.problems.append(f"the group {series.name} ran in the order {runs}")
+
+
+def problems(calm, disturbed):
+    """Yield the faults of either run, and the differences between them."""
+    yield from (f"undisturbed: {problem}" for problem in calm.problems)
+    yield from (f"disturbed: {problem}" for problem in disturbed.problems)
+    excused = calm.expired | disturbed.expired | {ROLLED_BACK, None}
+    for path in sorted((calm.by_path.keys() | disturbed.by_path.keys()) - excused):
+        lost = calm.by_path[path] - disturbed.by_path[path]
+        extra = disturbed.by_path[path] - calm.by_path[path]
+        if (lost or extra) and not path.startswith("neighbour"):
+            yield f"{path}: lost {dict(lost)}, extra {dict(extra)}{_circumstances(path)}"
+
+
+def _circumstances(path):
+    if (name := path.partition(".")[0]) not in _SERIES:
+        return ""
+    round, series = _SERIES[name]
+    return f"\n    {round.disturbance}: {round.pool} {round.queues[series.queue]} {series}"
