@@ -11,6 +11,8 @@ NEWEST_PYTHON=3.15
 SCHEMATHESIS=schemathesis==4.32.5
 BUILD=build==1.6.1
 BOTO3=(boto3==1.45.8 botocore==1.45.8)
+DATABASE_LIBRARIES=(psycopg==3.3.11 psycopg-binary==3.3.11 psycopg2-binary==2.9.13
+                    sqlalchemy==2.1.10)
 slots=1
 started=0
 idle_pids=()            # indexed by the number of the check
@@ -163,6 +165,11 @@ install_debian() {
     apt-get update && apt-get install --yes --no-install-recommends "$1"
 }
 
+install_postgres() {
+    command -v pg_ctl >/dev/null || compgen -G '/usr/lib/postgresql/*/bin/pg_ctl' >/dev/null ||
+        install_debian postgresql pg_ctlcluster
+}
+
 # Unpack Debian PACKAGES into DIRECTORY. Installing them would start their services.
 unpack_debian() {
     mkdir -p "$1" && cd "$1" && shift || return
@@ -202,4 +209,4 @@ install_python() {
     "$directory/bin/pip" install --quiet --no-compile "$@"
 }
 
-export -f at_lowest_priority install_debian unpack_debian install_python
+export -f at_lowest_priority install_debian install_postgres unpack_debian install_python
