@@ -38,9 +38,9 @@ RUN_MS = 8_000
 def during(owner, name: str, *patched):
     """Return a patch that applies `patch.object(*patched)` while `owner.name` runs."""
     def make(real):
-        def broken(*arguments):
+        def broken(*arguments, **options):
             with patch.object(*patched):
-                return real(*arguments)
+                return real(*arguments, **options)
         return broken
     return wrapped(owner, name, make)
 

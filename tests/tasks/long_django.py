@@ -199,7 +199,8 @@ class Cases:
             self.queue.enqueue(json={"task": name})
             self.work()
             (letter,) = app.client.queue("shop.dead").inspect()[1]
-            self.assertEqual(letter.history[-1].deliveries, 4)
+            (rejection,) = letter.history       # after three backoffs that used no attempt
+            self.assertGreaterEqual(rejection.ended_ms - letter.sent_ms, 30)
             self.assertIn(reason, self.reason())
         self.queue.enqueue("text")
         self.work()

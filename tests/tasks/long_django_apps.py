@@ -1,5 +1,6 @@
 """What real Django projects need: transactions, libraries' tasks, schedules and connections."""
 
+import asyncio
 import contextlib
 import sys
 import types
@@ -8,10 +9,10 @@ from datetime import UTC, datetime, timedelta
 from unittest import mock
 
 import django
-from asgiref.sync import async_to_sync
+from asgiref.sync import async_to_sync, sync_to_async
 from django import conf, test
 from django.core.exceptions import ImproperlyConfigured
-from django.db import transaction
+from django.db import connection, transaction
 
 from raftnet.client import RaftnetError
 from raftnet.tasks import App, current
@@ -24,7 +25,7 @@ CONNECTIONS = """
 import asyncio
 from asgiref.sync import sync_to_async
 from django.conf import settings
-from django.db import connection, connections
+from django.db import connection, connections, transaction
 from raftnet import App
 settings.configure(DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "db",
                                           "CONN_MAX_AGE": None}})
@@ -41,6 +42,17 @@ def plain():
 async def awaited():
     await sync_to_async(plain.function)()
     await asyncio.to_thread(plain)
+
+@app.task
+def careless():
+    has_inherited = connection.in_atomic_block or connection.cursor().connection.in_transaction
+    for _ in range(2):
+        transaction.atomic().__enter__()
+    return has_inherited
+
+@app.task
+async def careless_async():
+    return await sync_to_async(careless.function)()
 """
 
 
@@ -96,6 +108,12 @@ class AppTest(unittest.TestCase):
             self.cluster.run("31d")
         self.assertEqual((self.done(), len(logs.output)), ([1, 2, 3, 4], 3))
 
+    def test_a_delayed_call_is_not_delivered_before_its_time(self):
+        with transaction.atomic():
+            self.later(datetime.now(UTC) + timedelta(hours=1)).enqueue(1)
+        _, page = self.cluster.client.queue("shop").inspect(state="all")
+        self.assertEqual((len(page), page.by_state["scheduled"]), (1, 1))
+
     def test_a_failing_callback_loses_no_task(self):
         with contextlib.suppress(ZeroDivisionError), transaction.atomic():
             for number in range(3):
@@ -119,6 +137,35 @@ class AppInTestCase(AppTest, test.TestCase):
 
 class BackendInTestCase(BackendTest, test.TestCase):
     pass
+
+
+def count_rows():
+    return connection.cursor().execute("SELECT count(*) FROM orders").fetchone()[0]
+
+
+class TestTransactionTest(test.TestCase):
+    """Each kind of task sees the rows that the test has not committed."""
+
+    def setUp(self):
+        connection.cursor().execute("CREATE TABLE orders AS SELECT 1")
+
+    def check(self):
+        async def awaited():
+            loops.add(asyncio.get_running_loop())
+            return await sync_to_async(count_rows)()
+
+        owner, loops = App("shop"), set()
+        tasks = [owner.task(function) for function in (count_rows, awaited, lambda: awaited())]
+        with owner.testing() as cluster:
+            jobs = [task.enqueue() for task in tasks]
+            cluster.run()
+            self.assertEqual(([job.result() for job in jobs], len(loops)), ([1, 1, 1], 1))
+
+    def test_in_a_plain_test(self):
+        self.check()
+
+    async def test_in_an_async_test(self):
+        self.check()
 
 
 class OptionsTest(unittest.TestCase):
@@ -184,6 +231,14 @@ class ProjectTest(ProjectCase):
                     for name in ("plain", "awaited") * 3]
             self.python(*WORK, "jobs:app", "--burst", "--processes=1", "--concurrency", concurrency)
             self.assertEqual([job.result(0) for job in jobs], [None] * 6)
+
+    def test_no_job_inherits_an_open_transaction(self):
+        self.write("jobs.py", CONNECTIONS)
+        jobs = [self.client.queue("shop").submit(json={"task": name})
+                for name in ("careless", "careless_async") * 2]
+        ended = self.python(*WORK, "jobs:app", "--burst", "--processes=1")
+        self.assertEqual([job.result(0) for job in jobs], [False] * 4)
+        self.assertIn("so it is rolled back", ended.stderr)
 
     @unittest.skipIf(django.VERSION >= (6,), "Django 6 needs no django-tasks")
     def test_an_old_django_tasks_is_named(self):

@@ -33,6 +33,44 @@ class ReceiveTest(FaultCase):
             self.cluster.run()
             self.assertEqual(self.seen.pop(), value)
 
+    def fail_and_redrive(self, job, wrong):
+        job.send("amount", wrong)
+        self.assertRaises(TaskError, self.cluster.run)
+        self.cluster.run("30m")
+        self.client.queue("shop.dead").redrive()
+
+    def test_a_wrong_value_can_be_corrected_after_a_redrive(self):
+        def order():
+            step("bill", self.seen.append, "billed")
+            return receive("amount", int, timeout="10m")
+
+        job = self.start(order)
+        self.fail_and_redrive(job, "ten")
+        self.fail_and_redrive(job, "10 euros")      # sent before the job has run again
+        self.cluster.run("9m")
+        self.assertTrue(job.send("amount", 10))
+        self.cluster.run()
+        self.assertEqual((job.result(), self.seen, self.leftovers()), (10, ["billed"], []))
+
+    def test_a_corrected_type_gets_the_first_value(self):
+        annotation = int
+        job = self.start(lambda: receive("amount", annotation))
+        self.fail_and_redrive(job, "ten")
+        annotation = str
+        self.cluster.run()
+        self.assertEqual((job.result(), self.leftovers()), ("ten", []))
+
+    def test_a_wrong_value_that_the_task_handles_stays(self):
+        def order():
+            with contextlib.suppress(TaskError):
+                return receive("amount", int)
+            return 1 / (current().attempt - 1)
+
+        job = self.start(order)
+        job.send("amount", "ten")
+        self.cluster.run("1m", raises=False)
+        self.assertEqual(job.result(), 1)
+
     def test_a_bad_event_is_refused_and_stores_nothing(self):
         job, cycle = self.start(received), []
         cycle.append(cycle)

@@ -152,6 +152,7 @@ class OnFailureTest(AppCase):
         self.assertEqual(len(self.seen), 1)
 
     def test_a_child_and_unfitting_arguments_in_utf_16(self):
+        self.client.queue("shop").configure(delivery_limit=1)
         task = self.failing(KeyError(), attempts=1)
         parent = self.start(lambda: gather("all", [task.bind(UUID(int=1))]))
         self.client.queue("shop").enqueue('{"task": "KeyError()", "args": ["é"]}'.encode("utf-16"))

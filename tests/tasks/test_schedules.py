@@ -1,5 +1,6 @@
 """Whose schedules a pool removes, schedules at run time, and skip_missed."""
 
+import dataclasses
 from unittest import mock
 
 from raftnet.client import MalformedError
@@ -24,6 +25,15 @@ class OwnerTest(AppCase):
             self.assertEqual(self.deploy("crm"), ["task:a"])
             self.deploy("crm", "a")
         self.assertRegex(" ".join(logs.output), "removed .*'task:b'.* replaces .* app 'shop'")
+
+    def test_a_schedule_without_room_is_left_out(self):
+        executor = self.client._machine.executor
+        executor.config = dataclasses.replace(executor.config, schedules_max=1)
+        with self.assertLogs("raftnet") as logs:
+            self.assertEqual(self.deploy("shop", "a", "b"), ["task:a"])
+        self.assertIn("'task:b' of mail does not run", *logs.output)
+        with self.assertLogs("raftnet"):
+            self.assertEqual(self.deploy("shop", "renamed"), ["task:renamed"])
 
     def test_schedules_of_the_last_release(self):
         self.client.queue("mail").schedule("task:old", '{"task": "note"}', 5)
@@ -64,6 +74,13 @@ class SkipMissedTest(AppCase):
         self.tick(1, 2, 3)
         self.cluster.run()
         self.assertEqual(self.seen, [1, 2, 3])
+
+    def test_the_missed_ticks_of_a_removed_schedule_are_skipped(self):
+        self.schedule(lambda: self.seen.append(current().tick))
+        self.tick(*range(1, 31))
+        ticks.stored_schedule.return_value = None
+        self.cluster.run()
+        self.assertEqual((self.seen, self.leftovers()), ([30], []))
 
     def test_a_failing_tick_gives_way(self):
         self.schedule(lambda: self.seen.append(current().tick) or 1 / (current().tick - 1))

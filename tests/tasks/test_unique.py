@@ -35,6 +35,23 @@ class UniqueTest(AppCase):
         self.client.queue("shop").promote(first.id)
         self.assertNotEqual(task.enqueue(), first)
 
+    def test_a_workflow_that_ends_between_two_looks_is_not_reused(self):
+        task = self.app.task(name="flow")(lambda: sleep("nap", 5)).using(unique="a")
+        first, kv_get = task.enqueue(), self.client.kv_get
+
+        def finish_before_steps_are_read(key):
+            if key == f"shop/steps/{first.id}":
+                with mock.patch.object(self.client, "kv_get", kv_get):
+                    self.cluster.run(5)
+            return kv_get(key)
+
+        with mock.patch.object(unique, "forget"):
+            self.cluster.run()
+        self.client.queue("shop").promote(first.id)
+        with mock.patch.object(self.client, "kv_get", finish_before_steps_are_read):
+            self.assertNotEqual(task.enqueue(), first)
+        self.assertEqual(first.state(), "done")
+
     def test_a_producer_is_overtaken_or_dies_before_each_of_its_writes(self):
         task, execute = self.note.using(unique="a"), self.client.execute
         for at, dies in itertools.product(range(2), (False, True)):

@@ -91,16 +91,17 @@ class Workflows:
         self.assertEqual(self.failure(tasks.rejecting.enqueue()), "no such user")
 
     def test_a_message_that_no_worker_can_run_is_retried_with_the_reason(self):
-        for body, reason, attempts in (
-                ('{"task": "gone"}', "^LookupError: this worker has no task 'gone'$", 4),
-                ('{"task": "failing", "args": [1, 2]}', "^TypeError: .*failing", 4),
-                ('{"task": "bill", "args": ["no uuid", []]}', "^TypeError: .*'id'", 4),
-                ('{"task": "square", "args": 5}', "not a task", 1),
-                ("[" * 100_000, "not a task", 1), (b"\xff", "not a task", 1)):
+        for body, reason, backoffs_ms in (
+                ('{"task": "gone"}', "^LookupError: this worker has no task 'gone'$", 50),
+                ('{"task": "failing", "args": [1, 2]}', "^TypeError: .*failing", 50),
+                ('{"task": "bill", "args": ["no uuid", []]}', "^TypeError: .*'id'", 50),
+                ('{"task": "square", "args": 5}', "not a task", 0),
+                ("[" * 100_000, "not a task", 0), (b"\xff", "not a task", 0)):
             with self.subTest(body[:50]):
                 self.assertRegex(self.failure(self.client.queue("shop").submit(body)), reason)
                 dead = self.client.queue("shop.dead").inspect()[1][-1]
-                self.assertEqual(len(dead.history), attempts)
+                (rejection,) = dead.history
+                self.assertGreaterEqual(rejection.ended_ms - dead.sent_ms, backoffs_ms)
         body = {"more": 1, "kwargs": {"number": 3}, "task": "square", "parent": 5, "tick": []}
         self.assertEqual(self.result(self.client.queue("shop").submit(json=body)), "9")
 

@@ -1,0 +1,74 @@
+"""The requests of a running task, while its cluster does not answer."""
+
+import asyncio
+import contextvars
+from unittest import mock
+
+from raftnet.client import NoAnswerError
+from raftnet.client.workers import outages
+from raftnet.client.workers.attempts import Cause
+from raftnet.tasks import App, step, then
+from raftnet.tasks.steps import running
+from tests.client.fakenode import SILENT_AFTER, SILENT_BEFORE
+from tests.workers.pools import PoolCase
+
+
+class Outages(PoolCase):
+    """Each silent answer lasts longer than the worker's timeout."""
+
+    def setUp(self):
+        super().setUp()
+        self.enterContext(mock.patch.object(outages, "PAUSE_S_MIN", 0))
+        self.worker = self.enterContext(outages.WorkerClient([self.leader.address], 0.1))
+        self.app = App("jobs")
+        self.app.attach(self.worker)
+        self.mail = self.app.task(name="mail", queue="jobs/mail")(lambda: None)
+
+    def run_job(self, function):
+        def run():
+            outages.begin_job(message)
+            value = self.app(message)
+            return asyncio.run(value) if asyncio.iscoroutine(value) else value
+
+        self.job = self.queue.submit(self.app.task(function).bind().body())
+        (message,) = self.queue.lease(600)
+        message.client = self.worker
+        return contextvars.copy_context().run(run)
+
+    def begin_outage(self):
+        self.leader.script += [SILENT_AFTER, SILENT_BEFORE]
+
+    def mails(self):
+        return self.client.queue("jobs/mail").size().messages
+
+    def test_steps_and_follow_ups_are_stored_once_even_after_the_soft_limit(self):
+        def order():
+            running().control.stop(Cause.SOFT_LIMIT)
+            self.begin_outage()
+            step("charge", self.begin_outage)
+            then(self.mail.bind())
+            self.begin_outage()
+
+        self.run_job(order)
+        self.assertEqual((self.job.state(), self.mails()), ("done", 1))
+
+    def test_the_enqueues_of_a_task_happen_once(self):
+        async def order():
+            self.begin_outage()
+            self.mail.enqueue()
+            self.begin_outage()
+            await self.mail.aenqueue()
+
+        self.run_job(order)
+        self.assertEqual(self.mails(), 2)
+
+    def test_a_stopped_job_gives_up(self):
+        def charge():
+            running().control.stop(Cause.TIME_LIMIT)
+            self.begin_outage()
+
+        self.assertRaises(NoAnswerError, self.run_job, lambda: step("charge", charge))
+
+    def test_requests_outside_of_jobs_time_out(self):
+        self.begin_outage()
+        self.assertRaises(NoAnswerError, self.mail.enqueue)
