@@ -7,6 +7,7 @@ chooses the annotations that convert the arguments: the task is always called as
 
 import contextlib
 import inspect
+import traceback
 from collections import abc
 from inspect import Parameter
 from typing import Any
@@ -54,6 +55,11 @@ def _named_by_wrapper(function: Any) -> list[str]:
 
 def is_refused_call(function: Any, error: BaseException) -> bool:
     """Return whether this is Python's error for arguments that do not fit the wrapped function."""
-    return type(error) is TypeError and _is_wrapper(function) and str(error).startswith(tuple(
-        f"{getattr(inspect.unwrap(function), '__qualname__', '')}() {verb} "
-        for verb in ("got", "missing", "takes")))
+    if type(error) is not TypeError or not _is_wrapper(function):
+        return False
+    inner = inspect.unwrap(function)
+    code = getattr(inner, "__code__", None)
+    if any(frame.f_code is code for frame, _ in traceback.walk_tb(error.__traceback__)):
+        return False        # it has started, and has called a function of the same name
+    return str(error).startswith(tuple(f"{getattr(inner, '__qualname__', '')}() {verb} "
+                                       for verb in ("got", "missing", "takes")))

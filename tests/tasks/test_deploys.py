@@ -49,6 +49,16 @@ class OlderCodeTest(AppCase):
             self.cluster.run("2d", raises=False)
             self.assertEqual((job.state(), self.seen, self.leftovers()), ("done", [1, 2], []))
 
+    def test_a_wrong_call_inside_a_decorated_task_uses_its_attempt(self):
+        def recursive(value):
+            self.seen.append(value)
+            recursive()
+
+        self.deploy(functools.wraps(recursive)(lambda value: recursive(value)), attempts=1)
+        job = self.call()
+        self.cluster.run("1h", raises=False)
+        self.assertEqual((job.state(), self.seen), ("failed", [1]))
+
     def test_the_time_until_the_dead_letter_starts_with_the_first_delivery(self):
         job = self.call(delay_s="1d")
         for _ in "enqueued", "redriven":
