@@ -94,13 +94,15 @@ class Held:
             except RefusedError as error:
                 if not is_too_old(error):
                     raise
-                now = self.connection.now()
-                self._release(promoted=[batch._replace(delay_s=0) for batch in self._batches
-                                        if batch.due <= now],
-                              timed=[batch for batch in self._batches if batch.due > now])
+                self._release_with_timers()
         except RaftnetError as error:
             return error
         return None
+
+    def _release_with_timers(self) -> None:
+        now = self.connection.now()
+        overdue = [batch._replace(delay_s=0) for batch in self._batches if batch.due <= now]
+        self._release(promoted=overdue, timed=[batch for batch in self._batches if batch.due > now])
 
     def _release(self, promoted: list[_Batch], timed: list[_Batch]) -> None:
         client = self.connection.client

@@ -2,14 +2,17 @@
 
 import asyncio
 import contextvars
+import unittest
 from unittest import mock
 
-from raftnet.client import NoAnswerError
+from raftnet.client import Client, NoAnswerError
+from raftnet.client.admin import shards
 from raftnet.client.workers import outages
 from raftnet.client.workers.attempts import Cause
 from raftnet.tasks import App, step, then
 from raftnet.tasks.steps import running
 from tests.client.fakenode import SILENT_AFTER, SILENT_BEFORE
+from tests.sharding.stores import WAIT_S, store_of
 from tests.workers.pools import PoolCase
 
 
@@ -72,3 +75,27 @@ class Outages(PoolCase):
     def test_requests_outside_of_jobs_time_out(self):
         self.begin_outage()
         self.assertRaises(NoAnswerError, self.mail.enqueue)
+
+
+class Shards(unittest.TestCase):
+    def test_a_job_waits_only_for_its_own_shard(self):
+        own, other = self.enterContext(store_of(2))
+        client = self.enterContext(Client(own.addresses, WAIT_S))
+        shards.move(client, [b"jobs"], 1)
+        shards.move(client, [b"other"], 2)
+        client.queue("jobs").enqueue("")
+        (message,) = client.queue("jobs").lease(600)
+        # The shard returns when a request has timed out.
+        self.enterContext(mock.patch.object(outages.RetryRule, "report",
+                                            lambda *_: own.start(WAIT_S)))
+        worker = self.enterContext(outages.WorkerClient(client.store_endpoint, 1,
+                                                        nobody=lambda _: None))
+        self.enterContext(outages.retrying_until(message, lambda _: False))
+
+        other.kill()
+        self.assertRaises(NoAnswerError, worker.queue("other").enqueue, "")
+        worker.queue("jobs/mail").enqueue("first")
+        own.kill()
+        worker.queue("jobs/mail").enqueue("second")
+        self.assertEqual([each.text for each in worker.queue("jobs/mail").dequeue_many(9)],
+                         ["first", "second"])
