@@ -9,7 +9,7 @@ from tests.tasks.combined.application import ROUNDS
 from tests.tasks.combined.calling import ROLLED_BACK
 from tests.tasks.generated import verdict as generated
 
-_KEY = re.compile(r"shop(?:/parts|/\d+[ab])?/(?P<kind>[^/]+)/(?P<id>\d*).*")
+_KEY = re.compile(r"shop(?:/parts|/\d+[ab])?/(?P<kind>[^/]+)/(?P<id>[^/]+).*")
 # These keys are about the disturbances themselves, and expire.
 _IGNORED_KINDS = {"raftnet.pools", "tracebacks", "awaited", "unstarted", "stopped"}
 _SERIES = {series.name: (round, series) for round in ROUNDS for series in round.series}
@@ -59,7 +59,9 @@ class Facts:
         markers = 0
         for key in self._run.client.kv:
             kind, id = _KEY.fullmatch(key).groups()
-            path = self._paths.get(int(id or 0))
+            if kind == "unique":
+                id = self._run.client.kv[key].split()[-1]
+            path = self._paths.get(int(id)) if id.isdigit() else key
             if kind == "held":
                 markers += 1
             elif kind in ("steps", "events") and self.by_path[path]["dead letter"]:
