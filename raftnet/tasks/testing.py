@@ -64,8 +64,8 @@ class TestCluster(Connection):
     def run_loop(self, function: Callable[[], Result]) -> Result:
         if "django.db" not in sys.modules:
             return function()
-        from raftnet.tasks.integrations import testthreads
-        return testthreads.run_loop(function)
+        from raftnet.tasks.integrations import querythread
+        return querythread.run_loop(function)
 
     def patience(self, place: str) -> float:
         """A heartbeat beside a sleep of a week would otherwise cost a test more than an hour."""
@@ -227,7 +227,7 @@ def _outside_any_loop(function: Callable[[], None]) -> None:
     if loop is None:
         return function()
     if "django.db" in sys.modules:
-        from raftnet.tasks.integrations import testthreads
-        function = testthreads.in_thread_of_async_test(function)
+        from raftnet.tasks.integrations import querythread
+        function = querythread.in_thread_of_async_test(function)
     with ThreadPoolExecutor(1) as thread:
         return thread.submit(contextvars.copy_context().run, function).result()
