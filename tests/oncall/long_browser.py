@@ -102,6 +102,7 @@ class IncidentsTest(ShopCase):
         page.click(".tab-waiting")
         page.sees('waits for the sleep "grace period" (ends in ')
         page.sees('waits for the event "approval"')
+        page.sees("this worker has no task 'gone'")
         self.assertNotRegex(page.text, "Run now|Run all|due in")
         self.check_layout("waiting")
 

@@ -199,7 +199,8 @@ class _Story:
                 self._at = None
             elif touch.event == PROMOTED:
                 if self._at.where != IS_LEASED:     # else the reply is repeated for a retry
-                    self._promote(touch)
+                    self._say(PROMOTED, touch.queue, touch.who, touch.place)
+                    self._at = self._at._replace(where=IS_READY, until_ms=0)
             elif self._at.where == IS_LEASED and touch.delivery == self._at.delivery:
                 self._end_or_extend(touch)
             elif touch.may_be_late and self._is_resumed(touch):
@@ -231,13 +232,6 @@ class _Story:
                                consumer=consumer, until_ms=deadline_ms or 0)
         until = "" if deadline_ms is None else f" until {deadline_ms} ms"
         self._say(LEASED, queue, f"{delivery(self._at)}{until} {touch.who}", touch.place)
-
-    def _promote(self, touch: Touch) -> None:
-        if touch.span_ms:
-            self._say(PROMOTED, touch.queue, f"delay {touch.span_ms} ms {touch.who}", touch.place)
-        else:
-            self._say(PROMOTED, touch.queue, touch.who, touch.place)
-            self._at = self._at._replace(where=IS_READY, until_ms=0)
 
     def _is_resumed(self, touch: Touch) -> bool:
         """Return whether a late receipt took effect now. Its reply may be repeated for a retry."""

@@ -58,9 +58,7 @@ def details(job: JobKeys, message: Listed | None, now: float,
         found.progress = (yield from progress_of([job], local)).get(job)
         yield from _read_steps(job, found, now, local)
         if message is not None and message.waiting:
-            unstarted = Unstarted.of((yield keys.get(Unstarted.key_of(job), local)))
-            if unstarted.is_current:
-                found.unstarted = unstarted
+            found.unstarted = yield from unstarted_of(job, local)
     with contextlib.suppress(MalformedError, RefusedError, *UNREADABLE):
         marker = json.loads(message.message)["parent"] if message else ""
         if (parent := _PARENT.fullmatch(marker)) and to_bytes(parent[1]):
@@ -102,6 +100,15 @@ def waits_of(job: JobKeys, now: float) -> Steps[list[dict[str, Any]] | None]:
             waits = {key: entry for key, entry in entries.items() if not key.startswith("step ")}
             return [row for row in timeline(waits, now).values()
                     if row["state"] == "waiting" and row["seconds"] is None]
+    return None
+
+
+def unstarted_of(job: JobKeys, local: str | None = None) -> Steps[Unstarted | None]:
+    """Return the record of a waiting job, if it waits because a worker could not start it."""
+    with contextlib.suppress(MalformedError):
+        unstarted = Unstarted.of((yield keys.get(Unstarted.key_of(job), local)))
+        if unstarted.is_current:
+            return unstarted
     return None
 
 

@@ -11,7 +11,7 @@ from collections.abc import Awaitable
 from typing import TypeVar
 
 from raftnet.client.aio.queue import AsyncQueue
-from raftnet.client.calls.jobdetails import waits_of
+from raftnet.client.calls.jobdetails import unstarted_of, waits_of
 from raftnet.client.calls.topics import as_text
 from raftnet.client.running import perform
 from raftnet.client.values.checks import U64_MAX, short_text, to_bytes
@@ -175,8 +175,12 @@ async def _row(call: Call, queue: AsyncQueue, message: Listed, clock: Clock) -> 
     """Return a message's row. A workflow's due time is only its next check, so name its wait."""
     row, now = message_object(message, clock), time.time()
     if message.waiting and "task" in row:
-        waits = await perform(call.client, lambda _: waits_of(JobKeys(queue.name, message.id), now))
-        row["waits"] = None if waits is None else waits_text(waits, now)
+        job = JobKeys(queue.name, message.id)
+        if unstarted := await perform(call.client, lambda _: unstarted_of(job)):
+            row["waits"] = unstarted.text
+        else:
+            waits = await perform(call.client, lambda _: waits_of(job, now))
+            row["waits"] = None if waits is None else waits_text(waits, now)
     return row
 
 

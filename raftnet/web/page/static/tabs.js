@@ -22,7 +22,7 @@ const TABS = {
     "No messages are waiting for a retry.",
     "Waiting for the next attempt, the next due first.",
   ],
-  waiting: ["Waiting", "No jobs are waiting.", "Paused without a failure, the next due first."],
+  waiting: ["Waiting", "No jobs are waiting.", "Waiting uses no attempt. Next due first."],
   running: [
     "Running",
     "No messages are running.",
