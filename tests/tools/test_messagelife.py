@@ -172,7 +172,7 @@ class ChosenTest(LifeCase):
         self.do(queuecommands.encode_enqueue_with(b"q", [b"a"], delay_ms=50))
         self.do(encode_promote(b"q", [1], NewDelay(90)), encode_cancel_messages(b"q", [1]), at=10)
         self.told(1, "came entry 1.0 time 0 ms delayed until 50 ms",
-                  "promoted entry 2.0 time 10 ms delay 90 ms", "cancelled entry 2.1 time 10 ms")
+                  "rescheduled entry 2.0 time 10 ms delay 90 ms", "cancelled entry 2.1 time 10 ms")
 
     def test_much_in_one_entry(self):
         self.follow(1)
@@ -305,7 +305,7 @@ class RandomTest(LifeCase):
              "dead": (("ready", "delayed"), "ready"), "redriven": (("ready",), "ready"),
              "taken": (("ready",), None), "purged": (("ready", "delayed", "leased"), None),
              "gone": (("ready", "delayed"), None), "cancelled": (("ready", "delayed"), None),
-             "promoted": (("delayed",), "ready")}
+             "promoted": (("delayed",), "ready"), "rescheduled": (("delayed",), "delayed")}
 
     def check(self, message_id: int) -> list[str]:
         """Its life leads to where it is; the events."""
@@ -319,7 +319,7 @@ class RandomTest(LifeCase):
         events = []
         for before, line in pairwise(life.events):
             event = line.split()[0]
-            if event == "promoted" and re.match(
+            if event in ("promoted", "rescheduled") and re.match(
                     rf"(nacked|rejected) entry {line.split()[2].split('.')[0]}\.", before):
                 where = "delayed"       # by a backoff, which left no trace in the same entry
             if "do not say how" in line:        # moved and purged in one entry

@@ -26,8 +26,8 @@ from raftnet.wire.text.describevalues import describe_bytes, describe_name, desc
 from tools.decoding.messagespot import (IS_BEHIND, IS_DELAYED, IS_LEASED, IS_READY, Spot, behind,
                                         delivery, find, is_at, position)
 from tools.decoding.messagetouches import (ACKED, CAME, CANCELLED, EXTENDED, LEASED, NACKED,
-                                           PROMOTED, PURGED, REDRIVEN, REJECTED, RELEASED, TAKEN,
-                                           Touch, touches)
+                                           PROMOTED, PURGED, REDRIVEN, REJECTED, RELEASED,
+                                           RESCHEDULED, TAKEN, Touch, touches)
 from tools.decoding.readonlydisk import Progress, open_data
 from tools.decoding.statetext import applying, certainty_lines
 
@@ -201,6 +201,10 @@ class _Story:
                 if self._at.where != IS_LEASED:     # else the reply is repeated for a retry
                     self._say(PROMOTED, touch.queue, touch.who, touch.place)
                     self._at = self._at._replace(where=IS_READY, until_ms=0)
+            elif touch.event == RESCHEDULED and self._at.where != IS_LEASED:
+                self._say(RESCHEDULED, touch.queue, f"delay {touch.span_ms} ms {touch.who}",
+                          touch.place)
+                self._at = self._at._replace(where=IS_DELAYED)
             elif self._at.where == IS_LEASED and touch.delivery == self._at.delivery:
                 self._end_or_extend(touch)
             elif touch.may_be_late and self._is_resumed(touch):

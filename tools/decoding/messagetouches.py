@@ -23,6 +23,7 @@ from raftnet.wire.requests import NO_SESSION, REQUEST_HEAD_BYTES
 CAME, TAKEN, LEASED, ACKED, NACKED, EXTENDED = (
     "came", "taken", "leased", "acked", "nacked", "extended")
 RELEASED, REJECTED, CANCELLED, PROMOTED = "released", "rejected", "cancelled", "promoted"
+RESCHEDULED = "rescheduled"     # by a promote with a delay
 # Commands that may have had to do with it: the result does not tell which messages these were.
 PURGED, REDRIVEN = "purged", "redriven"
 
@@ -239,7 +240,7 @@ def _of_ids(piece: bytes, payload: bytes, message_id: int) -> Iterator[Touch]:
 def _of_promote_with(piece: bytes, payload: bytes, message_id: int) -> Iterator[Touch]:
     _, _, delay = messagecommands.decode_promote_with(piece)
     for touch in _of_ids(piece, payload, message_id):
-        yield touch._replace(event=PROMOTED, span_ms=delay.delay_ms)
+        yield touch._replace(event=RESCHEDULED, span_ms=delay.delay_ms)
 
 
 def _of_purge(piece: bytes, payload: bytes, _: int) -> Iterator[Touch]:

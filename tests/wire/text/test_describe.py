@@ -70,7 +70,7 @@ QUEUE_CASES = [
      'settle q 5:1 nack reason "x"'),
     (messagecommands.encode_promote(b"q", [5]), "promote q ids 5"),
     (messagecommands.encode_promote(b"q", [5], messagecommands.NewDelay(9, True)),
-     "promote q ids 5 delay 9 ms since enqueue"),
+     "promote_with q ids 5 delay 9 ms since enqueue"),
     (listings.encode_list_messages(listings.Query(b"q")), "list_messages q limit 10"),
     (listings.encode_list_messages(listings.Query(
         b"q", 20, 5, b"a\n", listings.Position(16, 0, 7, b"g"), 80, 1, 9)),
