@@ -98,9 +98,10 @@ class SentryTest(ProjectCase):
             self.assertEqual(event.get("user"),
                              {"id": str(job["id"])} if error["type"] == "KeyError" else None)
             self.assertIs(error["mechanism"]["handled"], False)
-        self.events_of([("plain", [], [1, 2])])
-        self.client.queue("default").configure(delivery_limit=1)
         self.addCleanup(self.client.queue("default").configure, delivery_limit=20)
+        self.client.queue("default").configure(delivery_limit=3)
+        self.events_of([("plain", [], [1, 1, 1])])      # it cannot start, which uses no attempt
+        self.client.queue("default").configure(delivery_limit=1)
         self.events_of([("plain", ["crash"], [1])])
         for name in NAMES[:2]:
             (event,) = self.events_of([(name, ["hang"], [1])], raftnet_time_limit=0.2)
