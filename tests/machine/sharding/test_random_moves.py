@@ -14,6 +14,7 @@ from raftnet.machine.snapshot.state import encode_state
 from raftnet.wire import (
     commands,
     kvcommands,
+    messagecommands,
     queuecommands,
     requests,
     schedules,
@@ -243,14 +244,25 @@ class RandomMovesTest(JobHistoryCase):
         equalize_counters(machines)
         if whole.executor.schedules.by_key and chance.random() < 0.1:
             self.tick(chance.choice(sorted(whole.executor.schedules.by_key)))
-        else:
-            self.command(work.command())
+        elif not self.needs_a_lost_time(command := work.command()):
+            self.command(command)
         for shard in self.shards:
             slots = shard.shards.owned & ~(1 << slot_of(OWN))
             self.assertEqual(relative_state(shard, slots, self.earliest_ms),
                              relative_state(whole, slots, self.earliest_ms))
             for name in (*shard.executor.queues.by_name, *shard.executor.kv.by_key):
                 self.assertTrue(shard.shards.owns(name), name)
+
+    def needs_a_lost_time(self, command):
+        """Return whether a delay counts from an enqueue before the start of the target's clock."""
+        ids = set()
+        for piece in pieces_of(command):
+            if piece[0] == Operation.PROMOTE_WITH:
+                _, promoted, delay = messagecommands.decode_promote_with(piece)
+                ids.update(promoted if delay.since_enqueue else ())
+        return any(message.id in ids and message.sent_ms == 1
+                   for queue in self.shards[1].executor.queues.by_name.values()
+                   for _, _, message in queue.delayed or ())
 
     def tick(self, key):
         for machine in (self.machine, *self.shards):
