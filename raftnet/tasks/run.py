@@ -144,6 +144,7 @@ class Run:
         except Exception as error:  # noqa: BLE001  # raised inside the hooks
             self._args, self._kwargs, self._fault = body["args"], body["kwargs"], fault or error
         self.is_unable = self._fault is not None        # this worker cannot start the task
+        self.is_preparing = False       # while true, an exception is not the task's fault
 
     @property
     def loops(self) -> "Loops":
@@ -197,6 +198,7 @@ class Run:
             return
         if Cause.CANCELLED in causes:
             if not is_async and (error := self.control.take()):
+                self.control.was_interrupted = True
                 raise error
         elif Cause.SHUTDOWN in causes and not (
                 enclosing.get() or self._commits and self._commits.are_open):
@@ -415,7 +417,8 @@ class Run:
         message = self.message
         is_unstarted = self.is_unable or wrappers.is_refused_call(self.task.function, error)
         self.control.is_own_fault = not (
-            is_unstarted or error is self.store.failure or error is self._fault)
+            is_unstarted or self.is_preparing
+            or error is self.store.failure or error is self._fault)
         if message.settled or is_clean_exit(error):
             return
         if self._commits is not None:

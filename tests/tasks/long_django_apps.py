@@ -184,6 +184,13 @@ class OptionsTest(unittest.TestCase):
                     transaction.on_commit(enqueue)
                 self.assertEqual(cluster.queued(), [task.bind()])
 
+    def test_a_hook_that_fails_before_the_task_does_not_end_its_retries(self):
+        hook = mock.Mock(side_effect=[OSError, contextlib.nullcontext()])
+        with app.testing() as cluster, mock.patch.object(app, "around", [hook]):
+            long_django.tasks.double.enqueue(1)
+            cluster.run("1m", raises=False)
+            self.assertEqual((len(cluster.done()), cluster.dead()), (1, []))
+
     def test_the_timeout(self):
         with (with_options(TIMEOUT="250ms"), mock.patch.object(app, "_given", None),
               mock.patch("raftnet.tasks.django.Client") as client):

@@ -109,6 +109,17 @@ class ShutdownTest(AppCase):
                 self.cluster.run("1m")
                 self.assertEqual(job.result(), "shipped")
 
+    def test_a_cancel_that_a_step_raises_counts_as_an_interrupt(self):
+        def order():
+            self.control = running().control
+            self.control.interrupt = None       # no signal gets there first
+            self.control.stop(Cause.CANCELLED)
+            step("ship", self.seen.append, "shipped")
+
+        self.start(order)
+        self.cluster.run()
+        self.assertEqual((self.seen, self.control.was_interrupted), ([], True))
+
     def test_leaving_uses_an_attempt_but_no_retry(self):
         @self.app.task(attempts=5, retries=1)
         def order():

@@ -16,7 +16,7 @@ class Control:
 
     policy = DEFAULT_POLICY
     is_own_fault = False        # the task's function has raised the exception
-    was_interrupted = False     # a signal has raised an exception at some line of the job
+    was_interrupted = False     # a cancel or soft limit has raised its exception in a plain job
     has_run = True              # false if the message was settled without a call of its task
     pool_wakes_parents = False  # so a child of a gather may leave its acknowledgement to the pool
     is_child = False            # it does that

@@ -51,6 +51,7 @@ class Delivery:
         self._value = None
         self._run = Run(Definition(self._perform, UNTYPED, False, self._backend.policy), message,
                         body, app, {})
+        self._run.is_preparing = True
         self._keep_s = backend.keep_s if message.is_job else 0      # else nobody can find it
 
     def run(self) -> None:
@@ -81,6 +82,7 @@ class Delivery:
         self._task = task = self._backend.task_of(message.queue, record)
         _check_arguments(task, args, kwargs)
         self._run.is_unable = False
+        self._run.is_preparing = False
         if is_new:
             self._run.store.execute([self._put(KEPT_S)])
             self._send(signals.task_started, Status.RUNNING)
