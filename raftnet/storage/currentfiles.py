@@ -196,7 +196,7 @@ class CurrentFiles:
         # Also where the floor on the disk is low enough: until what comes is done, perhaps at the
         # second try, whatever else writes `meta` must not raise it.
         self._meta.log_end = min(self._meta.log_end, end)
-        if end < self._meta.floor:
+        if end < self._meta.floor or self._meta.is_interrupted:
             self._meta.write_floor()
 
     # --- a snapshot from the leader

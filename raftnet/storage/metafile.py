@@ -20,8 +20,8 @@ whenever something was promised, so that one invalid slot, torn or damaged, cost
 The price is a second sync for each change of term or vote.
 
 The floor is where the log ended when the slot was written: (term, index) of an entry that was
-durable. A log that ends below it was cut or exchanged. It follows the log with every change, and is
-lowered before a conflicting tail is replaced by one that ends lower.
+durable. A log that ends below it was cut or exchanged. It follows the log with every change and
+once a second, and is lowered before a conflicting tail is replaced by one that ends lower.
 
 identity is written once: "RNIDEN", u16 format, 16 bytes cluster id, u64 node id, CRC-32. It is
 renamed into place last when a cluster is founded or joined; that it is there means *history*.
@@ -77,6 +77,7 @@ class MetaFile:
         self._handle = handle
         self._slot = slot           # where `state` was read at start
         self.state = state          # a new one with each change: the loop reads it meanwhile
+        self.is_interrupted = False     # a full disk stopped a change, which slot 0 may hold
         self.log_end = (state.floor_term, state.floor_index)    # set by the Store: what is durable
                                                                 # now, written with the next change
 
@@ -150,15 +151,17 @@ class MetaFile:
 
     def write_floor(self) -> None:
         """Make `log_end` the floor; durable on return. Raises as set_hard_state."""
-        if self.floor != self.log_end:
+        if self.floor != self.log_end or self.is_interrupted:
             self._change(self.state)
 
     def _change(self, state: MetaState) -> None:
         floor_term, floor_index = self.log_end
         state = state._replace(sequence=self.state.sequence + 1, floor_term=floor_term,
                                floor_index=floor_index)
+        self.is_interrupted = True
         for slot in range(len(SLOT_OFFSETS)):
             self._write_slot(slot, state)
+        self.is_interrupted = False
         self.state = state
 
     def _write_slot(self, slot: int, state: MetaState) -> None:

@@ -20,6 +20,7 @@ while another one performs.
 
 import threading
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from typing import NamedTuple
 
 from raftnet.config import RaftConfig
@@ -370,6 +371,13 @@ class Store:
                     and job.compact.meta.index <= self.last_index):
                 self._files.compact(job.compact)
                 job.filed = True
+
+    def raise_floor(self) -> None:
+        """Record in `meta` where the synced log ends, so that a start notices if it has become
+        shorter. This takes two syncs if the log has changed. Raises StorageError."""
+        with self.exchanging, suppress(DiskFullError):
+            if self.cluster_id is not None:
+                self._meta.write_floor()
 
     def compaction_step(self, bytes_max: int = STEP_BYTES) -> bool:
         """Go on with the compaction that a job began: about `bytes_max` of the log are copied and

@@ -60,6 +60,7 @@ class DiskWorker:
         self._presence = presence       # None: of files that nobody else can reach
         self._looking = False           # `look` was called, and the thread has not begun to
         self._named_s = 0.0             # the names count as right until then
+        self._floor_second = 0          # of the monotonic clock, when the floor was last raised
         self._wake = wake
         self._jobs: queue.SimpleQueue = queue.SimpleQueue()     # for the other thread
         # How many of these, looks too; who runs the loop counts what is given. `_owed`: begun.
@@ -153,7 +154,7 @@ class DiskWorker:
 
     def look(self) -> None:
         """Look whether the files are still there and as they were, and how much room there is;
-        behind the jobs that wait."""
+        behind the jobs that wait. Also raises the floor in `meta`, at most once a second."""
         if not self._looking:
             self._looking = True
             self._given += 1
@@ -258,9 +259,16 @@ class DiskWorker:
                 self._looking = False       # first: who asks from now on is heard
                 self._presence.check_contents()
                 self.free_bytes = self._presence.free_bytes()
+                self._raise_floor()
             if not waiting:
                 self._settle()
         return False
+
+    def _raise_floor(self) -> None:
+        second = int(time.monotonic())
+        if second != self._floor_second:
+            self._floor_second = second
+            self._store.raise_floor()
 
     def _settle(self) -> None:
         """All that was given is done, where no compaction goes on."""
