@@ -21,12 +21,12 @@ from zlib import crc32
 from raftnet.errors import CorruptFileError, MalformedError, StorageError
 from raftnet.raft.entry import EntryKind
 from raftnet.raft.membership import Membership, decode_membership
-from raftnet.storage.disk import Disk
+from raftnet.storage.disk import SourceDisk
 from raftnet.storage.logfile import LOG_NAME, NEW_LOG_NAME
+from raftnet.storage.logscan import LogScan, Record
 from raftnet.storage.metafile import (FORMAT, IDENTITY_NAME, META_NAME, NEW_SUFFIX, check_format,
-                                      read_identity, refuse_older, write_renamed)
+                                      readable_identity, refuse_older, write_renamed)
 from raftnet.storage.pagetable import SUSPECT_NAME, file_number
-from raftnet.storage.records import HEADER_BYTES, decode_header, scan_records
 from raftnet.storage.snapshot import MADE_PREFIX, RECEIVED_NAME, SNAPSHOT_NAME, read_header
 
 HEALING_NAME = "healing"
@@ -149,12 +149,13 @@ def _next_number(disk) -> int:
 
 
 def sets_aside(disk) -> list[str]:
-    """Return the names, such as "damaged-1", of the sets that have a log, the oldest first."""
-    found = [re.fullmatch(rf"({DAMAGED_PREFIX}([0-9]+))\.{LOG_NAME}", name) for name in disk.list()]
-    return [match[1] for match in sorted(filter(None, found), key=lambda match: int(match[2]))]
+    """Return the names, such as "damaged-1", of the sets that have data, the oldest first."""
+    pattern = re.compile(rf"{DAMAGED_PREFIX}([0-9]+)\.({LOG_NAME}|{SNAPSHOT_NAME})")
+    numbers = {match[1] for match in map(pattern.fullmatch, disk.list()) if match}
+    return [DAMAGED_PREFIX + number for number in sorted(numbers, key=int)]
 
 
-class SetAside(Disk):
+class SetAside(SourceDisk):
     """Reads one set of files under their original names."""
 
     def __init__(self, directory: str, name: str):
@@ -195,10 +196,7 @@ def readable_cluster_id(disk) -> bytes | None:
 
 
 def _cluster_id(disk) -> bytes | None:
-    try:
-        identity = read_identity(disk)
-    except StorageError:
-        return None
+    identity = readable_identity(disk)
     return identity.cluster_id if identity else None
 
 
@@ -223,15 +221,11 @@ def _of_log(disk) -> list[tuple[int, Membership]]:
     if not disk.exists(LOG_NAME):
         return found
     handle = disk.open(LOG_NAME)
-
-    def read(offset: int, count: int) -> bytes:
-        return disk.read_at(handle, offset, count)
-
     try:
-        decode_header(read(0, HEADER_BYTES), disk.path(LOG_NAME))
-        for _, _, entry in scan_records(read, disk.size(handle)):
-            if entry is None:
-                break
+        for record in LogScan(disk, handle, disk.path(LOG_NAME)):
+            if not isinstance(record, Record):
+                continue
+            entry = record.entry
             while found and found[-1][0] >= entry.index:
                 found.pop()
             if entry.kind == EntryKind.MEMBERSHIP:

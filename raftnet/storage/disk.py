@@ -16,7 +16,7 @@ import tempfile
 import threading
 from collections.abc import Callable
 
-from raftnet.errors import DirectoryLockedError, DiskFullError, StorageError
+from raftnet.errors import CorruptFileError, DirectoryLockedError, DiskFullError, StorageError
 from raftnet.storage import syncing
 
 try:
@@ -32,12 +32,21 @@ _FREED_BYTES = 8 * 1024 * 1024  # of a file without a name, at a time
 _PUNCH_HOLE = 3                 # FALLOC_FL_KEEP_SIZE | FALLOC_FL_PUNCH_HOLE
 
 
+class ReadError(StorageError):
+    """The system could not read an open file. Unlike damage, this may pass."""
+
+
+BAD_FILE_ERRORS = (CorruptFileError, ReadError)     # what reading a bad sector can raise
+
+
 class Disk:
     """The files of one data directory. Everything raises StorageError; what may need space on the
     disk (a new file, a longer one, another name) also DiskFullError.
 
     May be used by several threads at once, as long as they do not open or close the same handle.
     """
+
+    _is_read_only = False
 
     def __init__(self, directory: str):
         self.directory = os.path.abspath(directory)
@@ -75,8 +84,9 @@ class Disk:
         Raises DirectoryLockedError where another one is in.
         """
         handle = self.open(LOCK_NAME)
+        mode = fcntl.LOCK_SH if self._is_read_only else fcntl.LOCK_EX
         try:
-            fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            fcntl.flock(handle, mode | fcntl.LOCK_NB)
         except OSError as error:
             self.close(handle)
             if error.errno not in _HELD_ELSEWHERE:
@@ -93,8 +103,11 @@ class Disk:
     def open(self, name: str, make: bool = True) -> int:
         """Open for reading and writing; an absent file is made, empty, or not where `make` is
         false."""
+        flags = os.O_RDWR | (os.O_CREAT if make else 0)
+        if self._is_read_only:
+            flags = os.O_RDONLY
         try:
-            handle = os.open(self.path(name), os.O_RDWR | (os.O_CREAT if make else 0), 0o600)
+            handle = os.open(self.path(name), flags, 0o600)
         except OSError as error:
             raise self._error("open", self.path(name), error) from error
         self._names[handle] = name
@@ -148,7 +161,7 @@ class Disk:
             raise self._handle_error("stat", handle, error) from error
 
     def read_at(self, handle: int, offset: int, count: int) -> bytes:
-        """`count` bytes from `offset` on; fewer only where the file ends."""
+        """`count` bytes from `offset` on; fewer only where the file ends. Raises ReadError."""
         try:
             data = os.pread(handle, count, offset)
             while len(data) < count:
@@ -157,8 +170,22 @@ class Disk:
                     break
                 data += more
         except OSError as error:
-            raise self._handle_error("read", handle, error) from error
+            raise self._read_error(self._names[handle], error) from error
         return data
+
+    def read_file(self, name: str, count: int) -> bytes | None:
+        """Return the first bytes of a small file, or None if it cannot be opened now. Raises
+        ReadError."""
+        try:
+            handle = os.open(self.path(name), os.O_RDONLY)
+        except OSError:
+            return None
+        try:
+            return os.pread(handle, count, 0)
+        except OSError as error:
+            raise self._read_error(name, error) from error
+        finally:
+            os.close(handle)
 
     def write_at(self, handle: int, offset: int, data: bytes) -> None:
         """Write all of `data`. On an error any part of it may have been written."""
@@ -199,6 +226,12 @@ class Disk:
                 os.posix_fadvise(handle, offset, count, os.POSIX_FADV_WILLNEED)
             else:
                 os.pread(handle, count, offset)
+
+    def drop_cache(self, handle: int) -> None:
+        """Have the next reads of this file come from the disk, if the system can."""
+        if hasattr(os, "posix_fadvise"):
+            with contextlib.suppress(OSError):
+                os.posix_fadvise(handle, 0, 0, os.POSIX_FADV_DONTNEED)
 
     def sync(self, handle: int) -> None:
         """Make the file's bytes and size durable (not its name: `sync_directory`)."""
@@ -247,9 +280,23 @@ class Disk:
                                  "disk space")
         return StorageError(f"{path}: cannot {action}: {error.strerror or error}")
 
+    def _read_error(self, name: str, error: OSError) -> ReadError:
+        return ReadError(f"{self.path(name)}: cannot read: {error.strerror or error}")
+
     def _sync_error(self, path: str, error: OSError) -> StorageError:
         """Also without space it is final: what was to be synced is lost."""
         return StorageError(f"{path}: cannot sync: {error.strerror or error}")
+
+
+class SourceDisk(Disk):
+    """The source of a restore. Nothing is created or changed, so it may be a read-only mount."""
+
+    _is_read_only = True
+
+    def lock(self) -> None:
+        """Keep nodes out. A directory without the lock's file has no running node."""
+        if self.exists(LOCK_NAME):
+            super().lock()
 
 
 @functools.cache    # each CDLL is a reference cycle, and nodes run without the cyclic collector

@@ -28,11 +28,13 @@ renamed into place last when a cluster is founded or joined; that it is there me
 """
 
 import struct
+from contextlib import suppress
 from typing import NamedTuple
 from zlib import crc32
 
 from raftnet.errors import CorruptFileError, StorageError
 from raftnet.raft.types import HardState
+from raftnet.storage.disk import ReadError
 
 META_NAME = "meta"
 META_BYTES = 8192
@@ -169,6 +171,22 @@ class MetaFile:
         self._disk.sync(self._handle)
 
 
+def readable_slot(disk) -> MetaState | None:
+    """Return the first valid slot in a directory that may be damaged, or None."""
+    if not disk.exists(META_NAME):
+        return None
+    handle = disk.open(META_NAME)
+    try:
+        for offset in SLOT_OFFSETS:
+            with suppress(ReadError):
+                slot = decode_slot(disk.read_at(handle, offset, SLOT_BYTES), disk.path(META_NAME))
+                if slot is not None:
+                    return slot
+    finally:
+        disk.close(handle)
+    return None
+
+
 def _choose(slots: list[MetaState | None], path: str) -> int:
     """Which slot to believe (see the table above); raises CorruptFileError."""
     first, second = slots
@@ -222,6 +240,14 @@ def read_identity(disk) -> Identity | None:
     data = disk.read_at(handle, 0, IDENTITY_BYTES + 1)
     disk.close(handle)
     return decode_identity(data, disk.path(IDENTITY_NAME))
+
+
+def readable_identity(disk) -> Identity | None:
+    """Like `read_identity`, but return None if the file is damaged."""
+    try:
+        return read_identity(disk)
+    except StorageError:
+        return None
 
 
 def decode_identity(data: bytes, path: str) -> Identity:

@@ -154,26 +154,31 @@ def why_no_entry(buffer: bytes, position: int) -> str:
 def find_voucher(read: Read, size: int, offset: int) -> int | None:
     """The offset of the first record after `offset` that was written when the bytes at `offset`
     were known durable, so that what is wrong there is damage; None: it is a torn tail."""
-    start = offset + 1
-    buffer = b""
+    for found, synced_offset in record_heads(read, size, offset + 1):
+        if offset < synced_offset:
+            # A node may be writing: then the record that was missing is there by now.
+            first = next(scan_records(read, size, offset), (0, 0, None))
+            return found if first[2] is None else None
+    return None
+
+
+def record_heads(read: Read, size: int, start: int) -> Iterator[tuple[int, int]]:
+    """Search for valid heads of records from `start` on, and yield (offset, synced_offset)."""
     while start + RECORD_HEAD_BYTES <= size:
         buffer = read(start, min(CHUNK_BYTES, size - start))
         if len(buffer) < RECORD_HEAD_BYTES:
-            return None         # cut while it is read
+            return              # cut while it is read
         position = buffer.find(MARKER)
         while 0 <= position <= len(buffer) - RECORD_HEAD_BYTES:
             _, check, synced_offset = PREFIX.unpack_from(buffer, position)
             found = start + position
-            if offset < synced_offset <= found and check == crc32(
+            if synced_offset <= found and check == crc32(
                     buffer[position + CHECKED_FROM:position + RECORD_HEAD_BYTES],
                     found & LOW_32):
-                # A node may be writing: then the record that was missing is there by now.
-                first = next(scan_records(read, size, offset), (0, 0, None))
-                return found if first[2] is None else None
+                yield found, synced_offset
             position = buffer.find(MARKER, position + 1)
         # A record's head may lie across the edge of two reads.
         start += len(buffer) - RECORD_HEAD_BYTES + 1
-    return None
 
 
 def end_of_rest(read: Read, size: int, offset: int) -> int:

@@ -13,6 +13,7 @@ import contextlib
 from collections.abc import Callable, Iterator
 
 from raftnet.errors import DirectoryLockedError, DiskFullError, StorageError
+from raftnet.storage.disk import ReadError
 
 RandInt = Callable[[int, int], int]     # (low, high) -> an integer from low to high, both included
 _PIECES_MAX = 4                         # into which one unsynced write falls apart, at most
@@ -104,6 +105,16 @@ class SimulatedDisk:
         for content in (file.content, file.durable):
             if position < len(content):
                 content[position] ^= 1
+
+    def zero(self, name: str, start: int, end: int) -> None:
+        """These bytes become zeros under whoever has the file open, durable."""
+        file = self._names[name]
+        for content in (file.content, file.durable):
+            content[start:end] = bytes(len(content[start:end]))
+
+    def make_unreadable(self, name: str, start: int, end: int) -> None:
+        """Reading any of these bytes raises ReadError, until a power loss."""
+        self._names[name].unreadable = range(start, end)
 
     def lose(self, name: str) -> None:
         """The file is there no more, durable."""
@@ -216,7 +227,16 @@ class SimulatedDisk:
         """As Disk.read_at."""
         if self._operation("read", self._handle_names[handle]):
             self._fail("read", self._handle_names[handle])
-        return bytes(self._handles[handle].content[offset:offset + count])
+        return self._read(self._handles[handle], self._handle_names[handle], offset, count)
+
+    def read_file(self, name: str, count: int) -> bytes | None:
+        """As Disk.read_file."""
+        return self._read(self._names[name], name, 0, count) if name in self._names else None
+
+    def _read(self, file: "_File", name: str, offset: int, count: int) -> bytes:
+        if offset < file.unreadable.stop and file.unreadable.start < offset + count:
+            raise ReadError(f"{self.path(name)}: cannot read: simulated bad sector")
+        return bytes(file.content[offset:offset + count])
 
     def write_at(self, handle: int, offset: int, data: bytes) -> None:
         """As Disk.write_at; a full disk takes the part for which there is space."""
@@ -266,6 +286,9 @@ class SimulatedDisk:
 
     def prefetch(self, handle: int, offset: int, count: int) -> None:
         """As Disk.prefetch; there is no cache to load."""
+
+    def drop_cache(self, handle: int) -> None:
+        """As Disk.drop_cache; damage shows at once here."""
 
     def sync(self, handle: int) -> None:
         """As Disk.sync."""
@@ -332,13 +355,14 @@ class SimulatedDisk:
 class _File:
     """One file's bytes, whatever its name."""
 
-    __slots__ = ("content", "durable", "holes", "unsynced")
+    __slots__ = ("content", "durable", "holes", "unreadable", "unsynced")
 
     def __init__(self, data: bytes):
         self.content = bytearray(data)          # what readers see
         self.durable = bytearray(data)          # what surely survives a power loss
         self.unsynced: list[tuple[int, bytes | None]] = []  # (offset, bytes), or (size, None): cut
         self.holes: set[int] = set()            # the offsets of the bytes that take no space
+        self.unreadable = range(0)
 
     @property
     def used_bytes(self) -> int:

@@ -169,9 +169,15 @@ class TestWhichCluster(RecoveryCase):
         return node
 
     def test_the_identity_says_which_where_the_log_cannot(self):
-        node = self.damage(A, at=20)        # of its header
+        node = self.damage(A)
+        node.disk.cut("log", 20)            # in its header
         self.open(node, B)
         self.assertEqual(read_healing(node.disk)[:2], ((B,), self.ours))
+
+    def test_members_are_found_after_the_damage(self):
+        node = self.damage(A, at=50)        # in the first record
+        self.open(node)
+        self.assertEqual(read_healing(node.disk)[:2], ((B, C), self.ours))
 
     def test_no_invitation_leads_elsewhere(self):
         for address in (B, C):
