@@ -190,8 +190,8 @@ def _parser() -> argparse.ArgumentParser:
                         help="create a single-node cluster from a backup file or from a stopped "
                         "node's data directory; requires a new data directory")
     parser.add_argument("--accept-loss", action="store_true",
-                        help="with --restore DIR: leave out the messages in damaged pages, list "
-                        "them, and end their jobs as failed")
+                        help="with --restore DIR: leave out the messages in damaged pages, and the "
+                        "log from its first damaged entry on, and report what was lost")
     parser.add_argument("--no-healing", action="store_true",
                         help="refuse to start if files are damaged (default: recover the data "
                         "from the other members)")

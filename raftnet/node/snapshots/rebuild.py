@@ -15,6 +15,7 @@ from itertools import chain
 
 from raftnet.config import Config
 from raftnet.errors import CorruptFileError, MalformedError, StorageError
+from raftnet.machine.losses import Losses
 from raftnet.machine.machine import Applied, Machine
 from raftnet.machine.paging.pager import Pager
 from raftnet.machine.snapshot.state import StateLoader, encode_state
@@ -111,19 +112,25 @@ def rebuild(disk, config: Config, index: int | None = None, report: Report = lam
             raise StorageError(f"{disk.directory}: entry {last} is not available: {held}")
         if watch is not None:
             watch(rebuilt, None, None)
-        for entry in _entries(log, rebuilt.index + 1, last):
-            if lost:
-                pager.losses.before_apply(rebuilt.machine, entry)
-            applied = rebuilt.machine.apply(entry)
-            rebuilt.index, rebuilt.term = entry.index, entry.term
-            if entry.kind == EntryKind.MEMBERSHIP:
-                rebuilt.membership_index = entry.index
-                rebuilt.membership = decode_membership(entry.payload)
-            if watch is not None:
-                watch(rebuilt, entry, applied)
+        apply_log(rebuilt, log, last, pager.losses if lost else None, watch)
     finally:
         log.close()
     return rebuilt
+
+
+def apply_log(rebuilt: Rebuilt, log: LogFile, last: int, losses: Losses | None = None,
+              watch: Watch | None = None) -> None:
+    """Apply the entries after `rebuilt.index`, up to `last`."""
+    for entry in _entries(log, rebuilt.index + 1, last):
+        if losses is not None:
+            losses.before_apply(rebuilt.machine, entry)
+        applied = rebuilt.machine.apply(entry)
+        rebuilt.index, rebuilt.term = entry.index, entry.term
+        if entry.kind == EntryKind.MEMBERSHIP:
+            rebuilt.membership_index = entry.index
+            rebuilt.membership = decode_membership(entry.payload)
+        if watch is not None:
+            watch(rebuilt, entry, applied)
 
 
 def make_snapshot(disk, config: Config, order: SnapshotOrder,

@@ -4,7 +4,8 @@ The result is a new cluster of one node, under new ids, so that nothing of the o
 taken for it. From a backup it holds what that held; from a directory all of its log, also what was
 never committed. Its counters and its log index jump ahead, so that no number is given out twice.
 
-Messages in damaged pages are left out only if the caller accepts the loss, and are listed then.
+Messages in damaged pages, and the log from its first damaged entry on, are left out only if the
+caller accepts the loss. The source is never changed.
 """
 
 import json
@@ -12,22 +13,24 @@ import os
 from collections.abc import Callable
 
 from raftnet.config import Config
-from raftnet.errors import CorruptFileError, StorageError
+from raftnet.errors import CorruptFileError, DamagedError, StorageError
 from raftnet.machine.losses import Losses, Lost
 from raftnet.machine.machine import Machine
 from raftnet.machine.paging.pager import Pager
 from raftnet.machine.sharding.table import RESTORED_TEXT
 from raftnet.machine.snapshot.state import encode_state
-from raftnet.node.snapshots.rebuild import Rebuilt, load_machine, rebuild
+from raftnet.node.snapshots.rebuild import Rebuilt, apply_log, load_machine
 from raftnet.raft.clusterid import cluster_id_of
+from raftnet.raft.membership import NO_MEMBERSHIP
 from raftnet.storage.damage import SetAside, sets_aside
-from raftnet.storage.disk import Disk
+from raftnet.storage.disk import Disk, SourceDisk
 from raftnet.storage.logfile import LOG_NAME
-from raftnet.storage.metafile import write_renamed
+from raftnet.storage.metafile import IDENTITY_NAME, META_NAME, readable_slot, write_renamed
 from raftnet.storage.numbering import Numbering, choose_numbering
 from raftnet.storage.pagefiles import PageFiles
-from raftnet.storage.pagetable import refuse_page_file
+from raftnet.storage.pagetable import Place, refuse_page_file
 from raftnet.storage.records import HEADER_BYTES
+from raftnet.storage.salvage import BACKUP_ADVICE, Salvage, salvage, salvage_after
 from raftnet.storage.snapshot import SNAPSHOT_NAME, SnapshotFile
 from raftnet.storage.store import Image, Report, Store
 
@@ -41,9 +44,12 @@ def restore(disk, path: str, address: str, make_node_id: Callable[[], int], conf
     backup (a file) or of a stopped node (its data directory). Warnings go to `warn`, or else to
     `report`.
 
-    Raises StorageError if the directory is not empty or the clock cannot be right, CorruptFileError
+    Raises StorageError if the directory is not empty or the clock cannot be right, DamagedError
     if the source is damaged.
     """
+    if disk.exists(IDENTITY_NAME):      # before the directory is opened: it may be the source
+        raise StorageError(f"{disk.directory}: this directory already belongs to a cluster: "
+                           "restore into a new data directory")
     temporary = Disk(disk.directory)
     try:
         _restore(disk, os.path.abspath(path), address, make_node_id, config, report,
@@ -60,10 +66,10 @@ def _restore(disk, path: str, address: str, make_node_id: Callable[[], int], con
              report: Report, warn: Report, accepts_loss: bool, pager: Pager) -> None:
     lost = Lost()
     if (source := _source_files(path, warn)) is not None:
-        directory = Disk(source.directory)
+        directory = SourceDisk(source.directory)
         directory.lock()    # a node that runs there must be stopped first
         try:
-            rebuilt, lost = _replay(source, config, report, accepts_loss, pager)
+            rebuilt, lost = _replay(source, config, warn, accepts_loss, pager)
         finally:
             source.close_all()
             directory.close_all()
@@ -74,7 +80,7 @@ def _restore(disk, path: str, address: str, make_node_id: Callable[[], int], con
     else:
         if not os.path.isfile(path):
             raise StorageError(f"{path}: no such file or directory to restore from")
-        source = Disk(os.path.dirname(path))
+        source = SourceDisk(os.path.dirname(path))
         file = SnapshotFile.open(source, os.path.basename(path))
         try:
             machine = load_machine(file, config, pager)     # before anything is made of it
@@ -106,8 +112,9 @@ def _source_files(path: str, warn: Report) -> Disk | None:
     the newest files that were set aside if it has no other data, and DIR/damaged-N names a set."""
     if not os.path.isdir(path):
         files = SetAside(*os.path.split(path))
-        return files if not os.path.exists(path) and files.exists(LOG_NAME) else None
-    source = Disk(path)
+        has_data = files.exists(LOG_NAME) or files.exists(SNAPSHOT_NAME)
+        return files if has_data and not os.path.exists(path) else None
+    source = SourceDisk(path)
     has_log = os.path.isfile(source.path(LOG_NAME))
     if sets := sets_aside(source):
         if not (source.exists(SNAPSHOT_NAME)
@@ -116,25 +123,58 @@ def _source_files(path: str, warn: Report) -> Disk | None:
             return SetAside(path, sets[-1])
         warn(f"{path} also has files that were set aside: if the node had not caught up since, "
              f"use --restore {source.path(sets[-1])} instead")
-    if not has_log:     # and nothing is made in it
+    if not (has_log or source.exists(SNAPSHOT_NAME)):
         raise StorageError(f"{path}: not a node's data directory: it has no log file")
     return source
 
 
-def _replay(source: Disk, config: Config, report: Report, accepts_loss: bool,
+def _replay(source: Disk, config: Config, warn: Report, accepts_loss: bool,
             pager: Pager) -> tuple[Rebuilt, Lost]:
-    """Return the state at the end of the log, without the messages that are lost."""
-    has_snapshot = source.exists(SNAPSHOT_NAME)
-    damaged = SnapshotFile.open(source, SNAPSHOT_NAME).damaged_pages() if has_snapshot else {}
-    if not damaged:
-        return rebuild(source, config, report=report, pager=pager), Lost()
-    pager.losses = losses = Losses(os.urandom(16))
-    rebuilt = rebuild(source, config, report=report, whole=True, pager=pager, lost=damaged)
-    if (lost := losses.remove(rebuilt.machine)) and not accepts_loss:
-        raise StorageError(f"{next(iter(damaged.values()))}; restore from a complete copy of this "
-                           f"or another member's data directory, or add --accept-loss to give up "
-                           f"{lost} and save the rest")
+    """Return the state at the end of the usable log, without the messages that are lost."""
+    saved, damaged_pages = _usable_files(source)
+    if damaged_pages:
+        pager.losses = Losses(os.urandom(16))
+    rebuilt = _first_state(saved.snapshot, config, pager, damaged_pages)
+    apply_log(rebuilt, saved.log, saved.log.last_index, pager.losses)
+    lost = pager.losses.remove(rebuilt.machine) if damaged_pages else Lost()
+    if (saved.loss or lost) and not accepts_loss:
+        error = saved.error or next(iter(damaged_pages.values()))
+        losses = " and ".join(str(loss) for loss in (saved.loss, lost) if loss)
+        raise DamagedError(f"{error}; restore from a complete copy of this or another member's "
+                           f"data directory, or add --accept-loss to give up {losses} and save "
+                           "the rest")
+    if saved.loss:
+        warn(f"{saved.error}; gave up {saved.loss}")
+    elif readable_slot(source) is None:
+        warn(f"{source.path(META_NAME)} is damaged or missing, so a log that has lost its end "
+             "would go unnoticed")
     return rebuilt, lost
+
+
+def _usable_files(source: Disk) -> tuple[Salvage, dict[Place, str]]:
+    """Return the snapshot and log to restore from, and the damaged pages of that snapshot."""
+    try:
+        saved = salvage(source)
+    except DamagedError as error:
+        raise DamagedError(f"{error}; these files alone restore nothing: use another member's "
+                           f"data directory, or {BACKUP_ADVICE}") from error
+    if saved.snapshot is None:
+        return saved, {}
+    damaged_pages = saved.snapshot.damaged_pages()
+    if damaged_pages:
+        whole_log = salvage_after(source, None)     # from entry 1 on, it has every message
+        if whole_log.log.last == saved.log.last:
+            return whole_log, {}
+    return saved, damaged_pages
+
+
+def _first_state(snapshot: SnapshotFile | None, config: Config, pager: Pager,
+                 damaged_pages: dict[Place, str]) -> Rebuilt:
+    if snapshot is None:
+        return Rebuilt(Machine(config.machine, config.wire, pager), 0, 0, 0, NO_MEMBERSHIP)
+    meta = snapshot.meta
+    return Rebuilt(load_machine(snapshot, config, pager, lost=damaged_pages), meta.index,
+                   meta.term, meta.membership_index, meta.membership)
 
 
 def _raise_counters(machine: Machine, path: str) -> Numbering:
