@@ -1,4 +1,4 @@
-"""Findings about damaged pages: a repair that runs, cannot finish, or has finished."""
+"""Findings about damaged pages and files: a repair that runs, cannot finish, or has finished."""
 
 from collections.abc import Iterator
 
@@ -31,6 +31,19 @@ def damaged_pages(now: ClusterView, before: ClusterView | None) -> Iterator[Find
                           "page(s)", "Keep all members running and keep their data directories. "
                           "If this persists, check that node's log and free disk space",
                           address=address)
+
+
+def damaged_files(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
+    """Report each member that has found other damaged files since its start."""
+    damaged = nodes_with(now, "damaged_files")
+    for address, count in nodes_with(now, "damaged_files_found").items():
+        if address in damaged:
+            yield Finding("rewriting", f"{address} has a damaged log or snapshot, and is writing "
+                          "it again from memory", "Do not stop that node. If this persists, check "
+                          "its log and free disk space", address=address)
+        else:
+            yield Finding("rewritten", f"{address} has replaced {count:,} damaged file(s) since "
+                          "its start, and nothing was lost", "Check its disk", False, address)
 
 
 def _stuck_advice(now: ClusterView) -> str:

@@ -24,6 +24,7 @@ from raftnet.wire.text.limits import (SHORT_DISK, SHORT_DISK_ADVICE, SHORT_DISK_
 
 WARN_PERCENT = MemoryConfig().warn_percent
 BEHIND_ENTRIES = 1_000      # a node that moves and is no further behind is not worth a line
+IF_IT_EXITS = "If a node exits, its last line says what to do"
 _CHECK_LOG = "Check that node's log for errors or a slow disk"
 
 
@@ -97,8 +98,9 @@ def unheard(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
             start = ("Check that its machine is reachable. If the process is hung or suspended, "
                      "kill it and start it") if reason == NO_ANSWER else "Start the node"
             yield Finding("not_heard", f"{member.address} ({kind}) has not responded {outage} "
-                          f"({reason}); {cost}", f'{start} {AS_BEFORE}. To replace it, see "Add '
-                          'and remove nodes" in raftnet/docs/operations.md', address=member.address)
+                          f"({reason}); {cost}", f'{start} {AS_BEFORE}. {IF_IT_EXITS}. To replace '
+                          'it, see "Add and remove nodes" in raftnet/docs/operations.md',
+                          address=member.address)
 
 
 def heal(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:

@@ -37,6 +37,8 @@ KINDS = {
     "repairing": Kind(SOON, "{} is repairing damaged pages."),
     "repair_stuck": Kind(NOW, "{} has damaged messages, and finds no good copy."),
     "repaired": Kind(SOON, "{} has repaired damaged pages."),
+    "rewriting": Kind(SOON, "{} is replacing damaged files."),
+    "rewritten": Kind(SOON, "{} has replaced damaged files."),
     "disk_full": Kind(SOON, "The disk of {} is full."),
     "disk_nearly_full": Kind(
         NOW, "The disk of {} is nearly full: new messages and keys are refused."),

@@ -21,7 +21,7 @@ from raftnet.errors import MalformedError, NoAnswerError, RaftnetError, RefusedE
 from raftnet.raft.membership import QUORUM_RULE_NAMES, QuorumRule, quorum
 from raftnet.report import clockfindings, findings, securing, shardfindings, storeview
 from raftnet.report.clusterview import Finding, Look, ClusterView
-from raftnet.report.damagefindings import damaged_pages
+from raftnet.report.damagefindings import damaged_files, damaged_pages
 from raftnet.report.kinds import FAILING
 from raftnet.report.largestfindings import key_count, largest_queues
 from raftnet.report.queuefindings import queue_notes
@@ -156,8 +156,8 @@ def may_have_died(look: Look, since_s: float) -> bool:
 
 def _nobody(look: Look, has_run: bool) -> Finding:
     reasons = "; ".join(map(str, look.found.values()))
-    advice = (f"Start each node {AS_BEFORE}. If the nodes run elsewhere, pass their addresses "
-              "with -s")
+    advice = (f"Start each node {AS_BEFORE}. {findings.IF_IT_EXITS}. If the nodes run elsewhere, "
+              "pass their addresses with -s")
     if not has_run:
         advice += (". Only if the nodes have never run, create a new cluster: "
                    f"{securing.with_secret(new_cluster_command(look.servers), look)}")
@@ -250,14 +250,17 @@ def _no_quorum(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
         yield Finding("quorum_lost", f"the quorum is lost permanently: {len(lost)} of "
                       f"{len(now.voters)} voters moved damaged files aside ({_names(lost)}), which "
                       f"leaves {left} with data, and the quorum is {now.needed}{rule}",
-                      "Create a new cluster from a backup, or stop "
-                      f"{best.address} and restore from its data directory{more}. {_RESTORE}",
+                      f"To create a new cluster, stop {best.address} and restore from its data "
+                      f"directory{more}, which has {best.last_index:,} entries. Prefer a backup or "
+                      "a damaged node only if it has more; each damaged node has logged how much "
+                      f"it can save. {_RESTORE}",
                       address=lost[0].address)
         return
     missing = [member for member in now.voters if not now.runs(member) and member not in lost]
     count = now.needed - len(now.running_voters)
     who = "; ".join(f"{member.address} ({now.why_missing(member)})" for member in missing)
-    advice = f"Start at least {count} of the missing nodes, each {AS_BEFORE}"
+    advice = (f"Start at least {count} of the missing nodes, each {AS_BEFORE}. "
+              f"{findings.IF_IT_EXITS}")
     emptied = [member for member in missing if member.address in now.look.answered]
     if len(missing) - len(emptied) < count:
         advice = (f"Stop the node at {_names(emptied)}, which runs without the member's data. "
@@ -278,7 +281,8 @@ def _only_healing(now: ClusterView, healing: dict[str, NodeStatus]) -> Finding:
             "responding node has the cluster's data")
     if not silent:
         return Finding("quorum_lost", text, "Create a new cluster from a backup, or from a stopped "
-                       f"node's data directory with its damaged-* files. {_RESTORE}",
+                       "node's data directory with its damaged-* files. Each node has logged a "
+                       f"command for that: run the one that saves the most. {_RESTORE}",
                        address=next(iter(healing)))
     reasons = ", ".join(f"{contact} ({now.reason(contact)})" for contact in silent)
     return Finding("quorum_lost", f"{text}; no response from {reasons}", "Start the nodes that "
@@ -364,5 +368,5 @@ def _strangers(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
 
 _RULES = (failing_jobs, queue_notes, _several_clusters, _digests, _same_identity, securing.refusals,
           _founding, _no_quorum, _no_leader, shardfindings.own_state, _strangers, damaged_pages,
-          *findings.RULES, largest_queues, stuck_schedules, securing.rounds,
+          damaged_files, *findings.RULES, largest_queues, stuck_schedules, securing.rounds,
           clockfindings.differing_clocks, clockfindings.expiring_tokens, skipped_ticks)

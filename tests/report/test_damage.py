@@ -1,4 +1,4 @@
-"""What `why` says about damaged pages."""
+"""What `why` says about damaged pages and files."""
 
 import unittest
 
@@ -26,6 +26,12 @@ class TestDamage(unittest.TestCase):
         play.node(2).applied_index -= 1
         self.assertEqual([(each.kind, each.address) for each in findings_of(play, {}, REPAIRING)],
                          [("repairing", "h:2")])
+
+    def test_a_damaged_file_is_a_problem_until_it_is_replaced(self):
+        found = {"damaged_files_found": 1}
+        for numbers, kinds in ((found | {"damaged_files": 1}, ["rewriting"]),
+                               (found, ["all_well", "rewritten"])):
+            self.assertEqual([each.kind for each in findings_of(test_why.Play(), numbers)], kinds)
 
     def test_a_loss_is_advised_only_as_the_last_step(self):
         play = test_why.Play()

@@ -122,7 +122,7 @@ def _bad_record(file: BinaryIO, path: str, size: int, offset: int, reason: str) 
         time.sleep(_WRITING_S)
     raise CorruptFileError(path, offset, f"{reason}; the last {size - offset} bytes are either an "
                            "incomplete write (a torn tail), which the node removes at its next "
-                           "start, or damage in the last write")
+                           "start, or damage in the last writes, if the floor in meta is later")
 
 
 def meta_lines(path: str) -> Iterator[str]:
