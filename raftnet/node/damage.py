@@ -1,4 +1,4 @@
-"""Damage: what a node knows about its damaged pages. repair/repair.py keeps it up to date."""
+"""Damage: what a node knows about its damaged pages and files. repair/ keeps it up to date."""
 
 from dataclasses import dataclass, field
 
@@ -12,6 +12,7 @@ class Damage:
 
     pages: dict[Place, str] = field(default_factory=dict)   # with their errors, until repaired
     found: int = 0                          # damaged pages since the process started
+    files_found: int = 0                    # other damaged files since the process started
     is_suspected: bool = False              # a child process has failed to read a page
     is_stuck: bool = False                  # no member has supplied some of the bodies
     snapshot: SnapshotFile | None = None    # the current snapshot, if it refers to `pages`

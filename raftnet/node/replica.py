@@ -28,6 +28,7 @@ from raftnet.node.membership.lifecycle import JOIN_RETRY_MS, Lifecycle
 from raftnet.node.membership.memberrequests import MembershipRequests
 from raftnet.node.ports import (
     AskServer, Background, Calendar, Disk, Foreground, Links, StoppedCalendar)
+from raftnet.node.repair.files import FileRepair
 from raftnet.node.repair.repair import Repair
 from raftnet.node.serving.figures import Figures
 from raftnet.node.serving.gateway import Gateway
@@ -76,6 +77,7 @@ class Replica:
         self.access = ConnectionRights(state, self.gateway, self.watches)
         self.snapshots = Snapshots(state, self.gateway)
         self.repair = Repair(state, self.snapshots)
+        self.file_repair = FileRepair(state, self.snapshots)
         self.memory = Memory(state, self.watches, self.snapshots, measure)
         self.reads = Reads(state, self.gateway, self.watches, self.snapshots, self.memory,
                            self.access, clock)
@@ -255,6 +257,7 @@ class Replica:
         if state.raft is not None:
             state.raft.tick(0)
             self.repair.tick()
+            self.file_repair.tick()
             self.leadership.tick()
             self.lifecycle.follow_address()
             self.member_requests.invite()
@@ -376,6 +379,7 @@ class Replica:
         for job in jobs:
             if job.install is not None:
                 self.applier.installed(job.install)
+                job.spares = state.raft.log.in_memory_after(job.install.index)
             entries = job.entries
             if entries:
                 state.actions.say("append", "appending entries %d to %d (term %d)",
@@ -435,7 +439,7 @@ class Replica:
             self.snapshots.receiver.received(raft.received)
             raft.received = None
         if raft.doubted is not None:
-            self.snapshots.receiver.doubted(raft.doubted)
+            self.snapshots.scrub.doubted(raft.doubted)
             raft.doubted = None
         reads, raft.reads_done = raft.reads_done, []
         for token, index in reads:
@@ -463,9 +467,7 @@ class Replica:
         """Add what only the files have; False where they do not."""
         state = self.state
         if type(message) is Append:
-            message.entries = state.store.read_entries(
-                message.prev_log_index + 1, state.config.raft.append_bytes_max,
-                state.raft.log.stable_index)
+            message.entries = self.file_repair.read_for_follower(message.prev_log_index + 1)
             return bool(message.entries)
         if self.snapshots.fill(message):
             return True

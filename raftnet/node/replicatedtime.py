@@ -10,6 +10,7 @@ from struct import Struct
 
 from raftnet.raft.entry import HEADER_BYTES, Entry, EntryKind
 from raftnet.raft.log import RaftLog
+from raftnet.storage.disk import BAD_FILE_ERRORS
 from raftnet.storage.store import Store
 
 _unpack_stamp = Struct(">Q").unpack_from
@@ -57,8 +58,13 @@ class ReplicatedTime:
         self._epoch, self._seen_to = log.epoch, log.last_index
         while index >= lowest:
             # Soon after a start, the last batch may be neither in memory nor applied.
-            entry = log.entry(index) if index >= log.memory_from else next(
-                iter(self._store.read_entries(index, 1, index)), None)
+            try:
+                entry = log.entry(index) if index >= log.memory_from else next(
+                    iter(self._store.read_entries(index, 1, index)), None)
+            except BAD_FILE_ERRORS:
+                if index > log.applied_index:
+                    raise
+                break       # the machine has the stamp
             if entry is not None and entry.kind == EntryKind.BATCH:
                 self.stamp_ms = stamp_of(entry)
                 self._came_ms = now_ms

@@ -132,6 +132,10 @@ class RaftLog:
                 return found[:count]
         return found
 
+    def in_memory_after(self, index: int) -> list[Entry]:
+        """Return all entries after `index` that are in memory."""
+        return self._entries[max(0, index + 1 - self._memory_from):]
+
     def last_match(self, index: int, term: int) -> int:
         """The highest index at or below `index` whose term is at most `term` (fast back-up)."""
         index = min(index, self.last_index)

@@ -4,6 +4,7 @@ Rules: each message has its own class, so that no field has two meanings; the fi
 paper's names (Raft, figure 2). How they look as bytes is wire/raftmessages.py's affair.
 """
 
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from enum import Enum
 from typing import NamedTuple
@@ -232,6 +233,7 @@ class Job:
     compact: Compaction | None = None       # one that was made here does; the log is cut behind it
     # What is true once it is durable. Nobody hears of it before.
     promises: list[Outgoing] = field(default_factory=list)
+    spares: Sequence[Entry] = ()    # from memory, for a new log if the old one is damaged
     # The disk's notes, each written when all of it is done: the loop reads them meanwhile.
     filed: bool = False             # chunk, install or compact is done ...
     written: bool = False           # ... and the entries too

@@ -34,6 +34,7 @@ from raftnet.server.system.background import BackgroundThread
 from raftnet.server.system.diskid import disk_id
 from raftnet.server.system.memory import process_memory
 from raftnet.server.system.systemcalendar import SystemCalendar
+from raftnet.storage.disk import BAD_FILE_ERRORS
 from raftnet.storage.filecheck import FileCheck
 from raftnet.storage.pagefiles import PageFiles
 from raftnet.storage.store import Store
@@ -47,7 +48,10 @@ _LATE_MS = 100                  # a turn that comes later than this drains its s
 _WAIT_MS_MAX = 150              # a pause that ends within one wait cannot be noticed
 _DRAIN_MS_MAX = 100
 _STOP_WAIT_S = 10.0
+_REPAIR_WAIT_MS = 20_000        # of a node that is asked to stop while it replaces damaged files
 _LOOK_MS = 1_000                # between two looks whether the files are still there
+_DAMAGE_ADVICE = ("check the disk, then restart the node, which recovers the data from the other "
+                  "members or prints what to do")
 
 
 class Server:
@@ -67,6 +71,7 @@ class Server:
         self._progress = Progress()         # of the disk, as heard last
         self._stopping = False
         self._hand_over_deadline_ms: int | None = None
+        self._repair_deadline_ms: int | None = None
         listeners = listen(bind or start.address, config.net.listen_backlog)
         self._peers = Peers(self, self._loop, config.net, self._dirty, self._dialled_frames,
                             security)
@@ -135,7 +140,7 @@ class Server:
     def _serve(self) -> bool:
         """The loop; False: the disk kept this thread, and the other one has it now."""
         state, loop = self.replica.state, self._loop
-        while not (self._stopping and self._has_handed_over()):
+        while not (self._stopping and self._has_repaired() and self._has_handed_over()):
             wait_ms = state.due_ms - state.now_ms
             if not 0 <= wait_ms <= _WAIT_MS_MAX:
                 wait_ms = 0 if wait_ms < 0 else _WAIT_MS_MAX
@@ -174,9 +179,11 @@ class Server:
             self.run()
         except StorageError as error:
             reason = self._presence.explain(error)
-            if reason is error:
-                raise
-            raise reason from error
+            if reason is not error:
+                raise reason from error
+            if isinstance(error, BAD_FILE_ERRORS):
+                raise StorageError(f"{error}; {_DAMAGE_ADVICE}") from error
+            raise
         for number in received[:1]:
             self.actions.say("stop", "%s: stopping", signal.Signals(number).name)
 
@@ -200,8 +207,19 @@ class Server:
         if done and self._pages.stop(_STOP_WAIT_S):
             self._store.close()
         self._check_disk()
+        if damaged := self._store.damaged_files:
+            raise StorageError(f"{damaged[0].damage}; {_DAMAGE_ADVICE}")
         self.actions.say("stop", "stopped; all data is synced to disk" if done
                          else "stopped before the disk had finished writing")
+
+    def _has_repaired(self) -> bool:
+        """Before a stop: whether the files hold the state again, or the time for that is up."""
+        if not self._store.damaged_files:
+            return True
+        if self._repair_deadline_ms is None:
+            self._repair_deadline_ms = self.now_ms() + _REPAIR_WAIT_MS
+            self.actions.say("stop", "replacing the damaged files before stopping", level=WARNING)
+        return self.now_ms() >= self._repair_deadline_ms
 
     def _has_handed_over(self) -> bool:
         """Before a stop: whether nobody relies on this node as the leader any more. Another voter
@@ -304,7 +322,7 @@ class Server:
 
     def _snapshot_ended(self, order: SnapshotOrder, word: str, text: str) -> None:
         snapshots = self.replica.snapshots
-        if word == "damaged" and order.name and snapshots.is_current(order):
+        if word == "damaged" and snapshots.is_from_memory(order):
             raise StorageError(text)
         if word == "made":
             snapshots.made(order)

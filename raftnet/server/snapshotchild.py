@@ -3,7 +3,7 @@
 Rules: the child only reads the node's files and writes one new one, which it removes where it
 fails; it holds no lock and renames nothing. It ends with its parent: the end of stdin means that
 nobody waits any more. Lines on stdout: `progress TEXT`, then `made`, `failed TEXT`, or `damaged
-TEXT` where the node must not go on.
+TEXT` where it met damaged files.
 
 `run_forked` is a copy of the node, which writes the state that it has. `main` is a new process,
 which gets its order as one line of JSON on stdin and replays the files. Running nodes of earlier

@@ -33,7 +33,7 @@ _CLOSE_WAIT_S = 1.0
 
 class SnapshotProcess:
     """`on_end(order, word, text)`: word is "made", "failed" or "died" (text: why), or "damaged"
-    (text: what): then the files are not those of this node's state, and it must not go on."""
+    (text: what). If a fork says "damaged", pages are lost, and the node must not go on."""
 
     def __init__(self, loop: Loop, config: Config, directory: str,
                  on_progress: Callable[[str], None],

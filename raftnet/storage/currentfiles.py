@@ -13,22 +13,25 @@ A full disk ends a compaction, never the node; an install is tried again like an
 files stay readable, also for another process that has them open: nothing is cut off them. An old
 log is closed here once the read under way is over, an old snapshot by the caller of
 `take_replaced`.
+
+Damage in the log ends a compaction too, unless the job has brought the damaged entries from memory.
+The file is marked, and the node replaces it (node/repair/files.py).
 """
 
-import struct
 import threading
 from array import array
-from zlib import crc32
+from collections import deque
+from collections.abc import Callable, Iterable
 
-from raftnet.errors import (CorruptFileError, DamagedError, DiskFullError, MalformedError,
-                            StorageError)
-from raftnet.raft.entry import Entry, decode_entry
+from raftnet.errors import DamagedError, DiskFullError, StorageError
+from raftnet.raft.entry import Entry
 from raftnet.raft.types import Compaction, SnapshotMeta
+from raftnet.storage.disk import BAD_FILE_ERRORS, ReadError
 from raftnet.storage.logfile import NEW_LOG_NAME, LogFile
 from raftnet.storage.metafile import MetaFile
 from raftnet.storage.pagetable import Place
-from raftnet.storage.records import (ENTRY_LEAD_BYTES, HEADER_BYTES, PREFIX_BYTES, LogHeader,
-                                     encode_header, encode_prefix)
+from raftnet.storage.records import (HEADER_BYTES, PREFIX_BYTES, LogHeader, encode_header,
+                                     encode_prefix)
 from raftnet.storage.snapshot import (RECEIVED_NAME, SNAPSHOT_NAME, SYNC_BYTES, SnapshotFile,
                                       write_referring)
 
@@ -36,8 +39,6 @@ STEP_BYTES = 512 * 1024         # copied at a time: some 5 ms, and a sync
 STEP_RECORDS = 3_000
 STEP_BYTES_MAX = 16 * 1024 * 1024   # where much is appended meanwhile
 STEP_RECORDS_MAX = 100_000
-LEAD_BYTES = PREFIX_BYTES + ENTRY_LEAD_BYTES    # of a record, before what the entry's length counts
-_ENTRY_HEAD = struct.Struct(">IIQQ")            # length, checksum, term, index
 
 
 class NewLog:
@@ -52,10 +53,12 @@ class NewLog:
     last.
     """
 
-    def __init__(self, disk, old: LogFile | None, header: LogHeader):
+    def __init__(self, disk, old: LogFile | None, header: LogHeader,
+                 mark_damaged: Callable[[LogFile, str], None]):
         """`header`: of the new log; `old`: the current one, None where nothing of it stays."""
         self._disk = disk
         self._old = old
+        self._mark_damaged = mark_damaged
         self.header = header
         self._handle = disk.open(NEW_LOG_NAME)
         try:
@@ -65,6 +68,7 @@ class NewLog:
             raise
         self._end = HEADER_BYTES
         self._offsets, self._sizes, self._terms = array("Q"), array("Q"), array("Q")
+        self._spares: dict[tuple[int, int], Entry] = {}     # by index and term
 
     @property
     def _next_index(self) -> int:
@@ -90,27 +94,14 @@ class NewLog:
         if self._old is None:
             return False
         parts: list[bytes] = []
-        offset, head_of = self._end, _ENTRY_HEAD.unpack_from
-        last = self._old.last_index
-        for index, start, sizes, terms in self._old.runs(self._next_index, last, bytes_max,
-                                                         records_max):
-            data = self._disk.read_at(self._old.handle, start, sum(sizes))
-            view = memoryview(data)
-            position = 0
-            for size, term in zip(sizes, terms):
-                end = position + size
-                length, checksum, found_term, found_index = head_of(data, position + PREFIX_BYTES)
-                if (found_term != term or found_index != index or length + LEAD_BYTES != size
-                        or crc32(view[position + LEAD_BYTES:end]) != checksum):
-                    raise self._changed(data, position, start)
-                entry = data[position + PREFIX_BYTES:end]
-                parts += (encode_prefix(offset, offset, entry), entry)
-                self._offsets.append(offset)
-                offset += size
-                position = end
-                index += 1
-            self._sizes.extend(sizes)
-            self._terms.extend(terms)
+        offset = self._end
+        for entry in self._next_entries(bytes_max, records_max):
+            size = PREFIX_BYTES + len(entry.data)
+            parts += (encode_prefix(offset, offset, entry.data), entry.data)
+            self._offsets.append(offset)
+            self._sizes.append(size)
+            self._terms.append(entry.term)
+            offset += size
         if not parts:
             return False
         self._disk.write_at(self._handle, self._end, b"".join(parts))
@@ -118,15 +109,26 @@ class NewLog:
         self._end = offset
         return True
 
-    def _changed(self, data: bytes, position: int, start: int) -> CorruptFileError:
-        """Of the record at `position` of what was read from `start` on."""
-        reason = "found a different entry"
+    def add_spares(self, entries: Iterable[Entry]) -> None:
+        """Offer entries from memory, in case their records in the current log are damaged."""
+        for entry in entries:
+            self._spares[entry.index, entry.term] = entry
+
+    def _next_entries(self, bytes_max: int, records_max: int) -> list[Entry]:
+        old = self._old
         try:
-            decode_entry(data, position + PREFIX_BYTES)
-        except MalformedError as error:
-            reason = str(error)
-        return CorruptFileError(self._old.path, start + position,
-                                f"the data changed after it was written: {reason}")
+            return old.read(self._next_index, old.last_index, bytes_max, records_max)
+        except BAD_FILE_ERRORS as error:
+            self._mark_damaged(old, str(error))
+        entries = []
+        for first, _, _, terms in old.runs(self._next_index, old.last_index, bytes_max,
+                                           records_max):
+            for index, term in enumerate(terms, first):
+                if (index, term) in self._spares:
+                    entries.append(self._spares[index, term])
+                else:
+                    entries += old.read(index, index, 1)
+        return entries
 
     def finish(self, bytes_max: int = STEP_BYTES, records_max: int = STEP_RECORDS) -> LogFile:
         """Copy the rest, so much at a time, and write the header: the log to come, whole and
@@ -172,6 +174,13 @@ class CurrentFiles:
         self._received_handle: int | None = None        # of snapshot.received
         self._received_unsynced = 0
         self.received_pages: list[Place] = []           # see Store.expect_pages
+        self.found_damage: deque[str] = deque()         # see Store.found_damage
+
+    def mark_damaged(self, file: LogFile | SnapshotFile, error: str) -> None:
+        """As Store.mark_damaged."""
+        if not file.damage and file in (self.log, self.snapshot):
+            file.damage = error
+            self.found_damage.append(error)
 
     @property
     def compacting(self) -> bool:
@@ -188,6 +197,8 @@ class CurrentFiles:
         self._meta.log_end = log.last
         if self._new_log is not None:
             self._new_log.rewind(log.kept_index)
+            if log.damage:      # they may have landed in the bad sector
+                self._new_log.add_spares(entries)
             self._grown += log.size - size
             self._grown_records += len(entries)
 
@@ -221,12 +232,12 @@ class CurrentFiles:
             self._disk.close(self._received_handle)
             self._received_handle = None
 
-    def install(self, meta: SnapshotMeta) -> None:
+    def install(self, meta: SnapshotMeta, spares: Iterable[Entry]) -> None:
         """The received snapshot is the current one from now on, and the log begins at it; durable
         on return. Raises DiskFullError: call again."""
         self.abandon("the leader sent a snapshot")
         if self._next_log is None:
-            self._prepare_install(meta)
+            self._prepare_install(meta, spares)
         assert self._next_snapshot.meta == meta
         if self._next_snapshot.name != SNAPSHOT_NAME:
             self._disk.rename(RECEIVED_NAME, SNAPSHOT_NAME)
@@ -242,7 +253,7 @@ class CurrentFiles:
         self._meta.write_floor()
         self._next_log = self._next_snapshot = None
 
-    def _prepare_install(self, meta: SnapshotMeta) -> None:
+    def _prepare_install(self, meta: SnapshotMeta, spares: Iterable[Entry]) -> None:
         """Everything that needs space: both files whole and synced under provisional names."""
         self._close_received()
         if self.received_pages:
@@ -255,8 +266,9 @@ class CurrentFiles:
         try:
             snapshot.sync()
             self._lower_floor(kept.last if kept else (meta.term, meta.index))
-            new_log = NewLog(self._disk, kept,
-                                  LogHeader(meta.index, meta.term, self.log.node_id))
+            new_log = NewLog(self._disk, kept, LogHeader(meta.index, meta.term, self.log.node_id),
+                             self.mark_damaged)
+            new_log.add_spares(spares)
             self._next_log = new_log.finish()
         except DiskFullError:
             snapshot.close()
@@ -267,7 +279,7 @@ class CurrentFiles:
 
     # --- a snapshot made here
 
-    def compact(self, compaction: Compaction) -> None:
+    def compact(self, compaction: Compaction, spares: Iterable[Entry]) -> None:
         """The made snapshot is the current one; the new log is begun, and `step` makes it.
 
         Never raises for a full disk or a made file that is not usable: `failed` tells.
@@ -287,7 +299,7 @@ class CurrentFiles:
                 raise DamagedError(f"{self._disk.path(compaction.name)}: this is not the snapshot "
                                    "that was just taken")
             self._disk.rename(compaction.name, SNAPSHOT_NAME)
-        except (DamagedError, DiskFullError) as error:
+        except (DamagedError, DiskFullError, ReadError) as error:
             if made is not None:
                 made.close()
             self._drop_made(compaction.name, str(error))
@@ -296,8 +308,10 @@ class CurrentFiles:
         made.name = SNAPSHOT_NAME
         self._replace_snapshot(made)
         base = max(compaction.base_index, self.log.base_index)
-        if base > self.log.base_index:
+        if base > self.log.base_index or self.log.damage:
             self._begin_new_log(LogHeader(base, self.log.term_at(base), self.log.node_id))
+        if self._new_log is not None:
+            self._new_log.add_spares(spares)
 
     def _replace_snapshot(self, snapshot: SnapshotFile) -> None:
         """`snapshot` has the name, durably."""
@@ -315,7 +329,7 @@ class CurrentFiles:
     def _begin_new_log(self, header: LogHeader) -> None:
         self._grown = self._grown_records = 0
         try:
-            self._new_log = NewLog(self._disk, self.log, header)
+            self._new_log = NewLog(self._disk, self.log, header, self.mark_damaged)
         except DiskFullError as error:
             self.failed = str(error)
             if self._disk.exists(NEW_LOG_NAME):
@@ -336,6 +350,7 @@ class CurrentFiles:
         bytes_max = max(bytes_max, min(2 * self._grown, STEP_BYTES_MAX))
         records_max = max(STEP_RECORDS, min(2 * self._grown_records, STEP_RECORDS_MAX))
         self._grown = self._grown_records = 0
+        was_damaged = bool(self.log.damage)
         try:
             if new_log.left_bytes > bytes_max:
                 new_log.copy(bytes_max, records_max)
@@ -345,6 +360,10 @@ class CurrentFiles:
             log.take_name()
         except DiskFullError as error:
             self.abandon(str(error))
+            return True
+        except BAD_FILE_ERRORS as error:
+            # New damage is no failure, because that would delay its repair.
+            self.abandon(str(error) if was_damaged else "")
             return True
         self._disk.sync_directory()
         self._replace_log(log)

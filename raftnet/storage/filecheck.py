@@ -7,11 +7,11 @@ So the node checks, and exits rather than acknowledge data that is stored nowher
 - `check` runs before anything is acknowledged (a check in the last 0.1 s is enough) and before
   files are replaced. It is one stat of the directory, whose modification time shows whether the
   names in it must be verified.
-- `check_contents` runs once a second, also on an idle node. It also reads a few bytes of each file,
-  which may have been overwritten (`cp old/log data/log`).
+- `check_contents` runs once a second, also on an idle node. It adds a check for damage, which does
+  not end the node (spotcheck.py).
 
-Rules: nothing is written. The writer calls the check between two jobs, and the loop replaces files
-only while it holds `Store.exchanging`, so the node's own changes never look like a loss.
+The writer calls the check between two jobs, and the loop replaces files only while it holds
+`Store.exchanging`, so the node's own changes never look like a loss.
 """
 
 import errno
@@ -21,15 +21,10 @@ import time
 from raftnet.errors import FilesLostError, StorageError
 from raftnet.storage.disk import LOCK_NAME
 from raftnet.storage.logfile import LOG_NAME
-from raftnet.storage.metafile import (
-    IDENTITY_BYTES,
-    IDENTITY_NAME,
-    META_NAME,
-    Identity,
-    encode_identity,
-)
+from raftnet.storage.metafile import IDENTITY_NAME, META_NAME
 from raftnet.storage.pagefiles import PageFiles
 from raftnet.storage.snapshot import SNAPSHOT_NAME
+from raftnet.storage.spotcheck import spot_check
 from raftnet.storage.store import Store
 
 # Two quick changes may leave the same modification time, so names are verified until it is
@@ -76,15 +71,9 @@ class FileCheck:
         self._verified_s = now_s
 
     def check_contents(self) -> None:
-        """Run `check`, and verify that nobody else has written to the files."""
+        """Run `check`, and look for damage."""
         self.check()
-        with self._store.exchanging:
-            meta, log, snapshot = self._store.files
-            for name, file in ((META_NAME, meta), (LOG_NAME, log), (SNAPSHOT_NAME, snapshot)):
-                if file is not None and not file.is_unchanged():
-                    self._raise_lost([name])
-            if not self._has_identity():
-                self._raise_lost([IDENTITY_NAME])
+        spot_check(self._store)
 
     def free_bytes(self) -> int | None:
         """Return the disk space available to this node, or None if it is unknown."""
@@ -120,7 +109,7 @@ class FileCheck:
         return found.st_dev, found.st_ino, found.st_mtime_ns
 
     def _is_replaced(self) -> bool:
-        """Return whether the directory lacks both files that are never replaced: lock and meta."""
+        """Return whether the directory has neither this node's lock nor its meta."""
         disk, (meta, _, _) = self._store.disk, self._store.files
         return not (disk.is_named(disk.lock_handle, LOCK_NAME)
                     or disk.is_named(meta.handle, META_NAME))
@@ -134,25 +123,12 @@ class FileCheck:
         missing = [name for name, handle in handles.items() if not disk.is_named(handle, name)]
         if self._pages is not None:
             missing += self._pages.missing()
-        return missing if self._has_identity() else [*missing, IDENTITY_NAME]
-
-    def _has_identity(self) -> bool:
-        """Verify the identity file. It is small, written once, and the only file not kept open."""
-        store = self._store
-        if store.cluster_id is None:
-            return True
-        try:
-            handle = os.open(store.disk.path(IDENTITY_NAME), os.O_RDONLY)
-            try:
-                data = os.read(handle, IDENTITY_BYTES + 1)
-            finally:
-                os.close(handle)
-        except OSError as error:
-            return error.errno in _NO_RESOURCES
-        return data == encode_identity(Identity(store.cluster_id, store.node_id))
+        if self._store.cluster_id is not None and not disk.exists(IDENTITY_NAME):
+            missing.append(IDENTITY_NAME)       # the only file that is not kept open
+        return missing
 
     def _raise_lost(self, names: list[str]) -> None:
-        """Raise FilesLostError for these missing or changed files, if there are any."""
+        """Raise FilesLostError for these missing or replaced files, if there are any."""
         if LOCK_NAME in names and META_NAME in names:
             raise FilesLostError(f"{self._directory}: the data directory was emptied or replaced: "
                                  f"{_DIRECTORY_ADVICE}")

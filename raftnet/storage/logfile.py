@@ -11,7 +11,7 @@ import gc
 import threading
 from array import array
 from bisect import bisect_left
-from collections.abc import Set
+from collections.abc import Iterator, Set
 from zlib import crc32
 
 from raftnet.errors import CorruptFileError, DiskFullError, MalformedError
@@ -22,7 +22,7 @@ from raftnet.storage.metafile import NEW_SUFFIX, write_renamed
 from raftnet.storage.records import (CHUNK_BYTES, ENTRY_LEAD_BYTES, HEADER_BYTES, KINDS, LOW_32,
                                      MARKER, PREFIX, PREFIX_BYTES, SYNCED, LogHeader, Replay,
                                      Replayed, Report, decode_header, encode_header, end_of_rest,
-                                     find_voucher)
+                                     find_voucher, scan_records)
 
 _pack_synced, _pack_prefix = SYNCED.pack, PREFIX.pack
 LOG_NAME = "log"
@@ -58,6 +58,7 @@ class LogFile:
         self._lock = threading.Lock()
         self._reading = threading.Lock()    # held while another thread reads: no close meanwhile
         self._closed = False
+        self.damage = ""            # the first error that the running node found in the file
         self.kept_index = 0         # what the last append left in place ends there
         self._tail = 0, b""         # the last bytes at the last look, and where they stand
 
@@ -161,14 +162,34 @@ class LogFile:
 
     def is_unchanged(self) -> bool:
         """Whether the end of the file is still there as it was at the last call: nobody else cut
-        it, or wrote into it. Called between two appends."""
+        it, or wrote into it. Called between two appends. Raises as `read`."""
         offset, tail = self._tail
         if self._read(offset, len(tail)) != tail:
             return False
         if offset + len(tail) != self._end:
             offset = max(0, self._end - _TAIL_BYTES)
             self._tail = offset, self._read(offset, self._end - offset)
+            decode_header(self._read(0, HEADER_BYTES), self.path)
+            self.read(self.last_index, self.last_index, 1)      # the new tail may be bad already
         return True
+
+    def verify(self) -> Iterator[int]:
+        """Read the file as a start would, and yield the size of each record. Another thread may
+        append meanwhile; if it closes the file, the file looks empty. Raises as `read`."""
+        def read(offset: int, count: int) -> bytes:
+            with self._reading:
+                return b"" if self._closed else self._read(offset, count)
+
+        end = self._end
+        decode_header(read(0, HEADER_BYTES), self.path)
+        offset = HEADER_BYTES
+        for _, _, entry in scan_records(read, end):
+            if entry is not None:
+                size = PREFIX_BYTES + len(entry.data)
+                offset += size
+                yield size
+        if offset != end:
+            raise CorruptFileError(self.path, offset, "the data changed after it was written")
 
     def bytes_from(self, index: int) -> int:
         """Bytes of the file from that entry's record on, or from its first one; 0 where there is
@@ -328,15 +349,18 @@ class LogFile:
 
     # --- read back
 
-    def read(self, first: int, last_max: int, bytes_max: int) -> list[Entry] | None:
+    def read(self, first: int, last_max: int, bytes_max: int,
+             records_max: int = READ_ENTRIES_MAX) -> list[Entry] | None:
         """Durable entries from `first` to `last_max` at most: one at least, and no more once they
         reach `bytes_max` bytes; an empty list where the file does not hold `first`; None where the
         file was closed.
 
-        Another thread may append or close meanwhile. Raises CorruptFileError.
+        Another thread may append or close meanwhile. Raises CorruptFileError, ReadError.
         """
         with self._reading:
-            return None if self._closed else self._read_runs(self.runs(first, last_max, bytes_max))
+            if self._closed:
+                return None
+            return self._read_runs(self.runs(first, last_max, bytes_max, records_max))
 
     def _read_runs(self, runs: list[tuple]) -> list[Entry]:
         """One loop, inline, since a start reads each record so that it applies; `_changed` says

@@ -88,10 +88,7 @@ class MetaFile:
         """Make the file with term 0 and boot 0; durable on return."""
         assert 0 < node_id < 1 << 64
         state = MetaState(1, 0, 0, node_id, 0)
-        data = bytearray(META_BYTES)
-        for offset in SLOT_OFFSETS:
-            data[offset:offset + SLOT_BYTES] = encode_slot(state)
-        handle = write_renamed(disk, META_NAME, bytes(data))
+        handle = write_renamed(disk, META_NAME, _encode_file(state))
         return cls(disk, handle, state, 0)
 
     @classmethod
@@ -113,11 +110,18 @@ class MetaFile:
         return self._handle
 
     def is_unchanged(self) -> bool:
-        """Whether nobody else wrote into the file: one slot as it should be is enough, since a full
-        disk may have kept a change from the other."""
+        """Whether both slots hold `state`; one is enough after an interrupted change. Raises
+        ReadError."""
         slot = encode_slot(self.state)
-        return any(self._disk.read_at(self._handle, offset, SLOT_BYTES) == slot
-                   for offset in SLOT_OFFSETS)
+        matches = [self._disk.read_at(self._handle, offset, SLOT_BYTES) == slot
+                   for offset in SLOT_OFFSETS]
+        return any(matches) if self.is_interrupted else all(matches)
+
+    def rewrite(self) -> None:
+        """Replace the file, whose sectors may be bad. Raises as set_hard_state."""
+        old_handle = self._handle
+        self._handle = write_renamed(self._disk, META_NAME, _encode_file(self.state))
+        self._disk.close(old_handle)
 
     @property
     def hard_state(self) -> HardState:
@@ -200,6 +204,13 @@ def _choose(slots: list[MetaState | None], path: str) -> int:
     raise CorruptFileError(path, SLOT_OFFSETS[1], "the two copies of the term and vote are "
                            f"inconsistent (sequence numbers {first.sequence} and "
                            f"{second.sequence})")
+
+
+def _encode_file(state: MetaState) -> bytes:
+    data = bytearray(META_BYTES)
+    for offset in SLOT_OFFSETS:
+        data[offset:offset + SLOT_BYTES] = encode_slot(state)
+    return bytes(data)
 
 
 def encode_slot(state: MetaState) -> bytes:

@@ -235,6 +235,9 @@ class SnapshotFile:
         self.pages: list[Place] = []
         self._starts = [size]       # in the complete form: of each page, and of the end mark
         self.closed = False
+        self.damage = ""            # the first error that the running node found in the file
+        self._sent_bytes = 0        # that `read_checked` has returned in order, from offset 0 on
+        self._sent_checksum = 0
         self._verified_checksum: int | None = None      # of all before the end mark
 
     @classmethod
@@ -454,6 +457,22 @@ class SnapshotFile:
                       _PAGE_END[wanted(starts[n + 1] - 1, 1)])
         mark = END.pack(0, self.meta.size, self.meta.checksum)
         return b"".join((*parts, mark[wanted(starts[-1], END_BYTES)]))
+
+    def read_checked(self, offset: int, count: int) -> bytes:
+        """Like `read`, but a transfer that reads a damaged file in order gets CorruptFileError
+        instead of the last part."""
+        data = self.read(offset, count)
+        if len(data) < min(count, self.meta.size - offset):
+            raise self._damaged(offset, "the file was truncated")
+        if offset == 0:
+            self._sent_bytes = self._sent_checksum = 0
+        if offset == self._sent_bytes:
+            self._sent_bytes += len(data)
+            self._sent_checksum = crc32(data, self._sent_checksum)
+            expected = crc32(_CRC.pack(self.meta.checksum), self.meta.checksum)
+            if self._sent_bytes == self.meta.size and self._sent_checksum != expected:
+                raise self._damaged(0, "the checksum of the whole file does not match")
+        return data
 
     def _read(self, offset: int, count: int) -> bytes:
         return self._disk.read_at(self._handle, offset, count)

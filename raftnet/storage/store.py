@@ -31,6 +31,7 @@ from raftnet.raft.types import HardState, Job
 from raftnet.storage import damage
 from raftnet.storage.currentfiles import STEP_BYTES, CurrentFiles
 from raftnet.storage.damage import Healing
+from raftnet.storage.disk import BAD_FILE_ERRORS
 from raftnet.storage.logfile import LogFile
 from raftnet.storage.metafile import IDENTITY_NAME, Identity, MetaFile, write_identity
 from raftnet.storage.opening import Opened, begin_unfinished, end_unfinished, open_directory
@@ -65,6 +66,8 @@ class Store:
         self.cluster_id = identity.cluster_id if identity else None     # None: no history
         self.healing: Healing | None = opened.healing   # damaged files were set aside
         self.damaged_pages = opened.damaged_pages       # found at the start, with their errors
+        # The error of each file that has turned out bad since, until the loop has reported it.
+        self.found_damage = self._files.found_damage
         self._replayed: Replayed | None = opened.replayed
         # Held while the loop puts other files in the place of these: it does so to begin or to end
         # a history, when the disk's thread has no work. See filecheck.py.
@@ -212,6 +215,21 @@ class Store:
         """Why the last compaction was given up, one line; "" where it was not."""
         return self._files.failed
 
+    @property
+    def damaged_files(self) -> list[LogFile | SnapshotFile]:
+        """The current files that are marked as damaged."""
+        return [file for file in (self._files.log, self._files.snapshot) if file and file.damage]
+
+    @property
+    def is_log_damaged(self) -> bool:
+        """Whether the log is one of them."""
+        return bool(self._files.log.damage)
+
+    def mark_damaged(self, file: LogFile | SnapshotFile, error: str) -> None:
+        """Note that a file must be written again, unless it has been replaced. Any thread may call
+        this."""
+        self._files.mark_damaged(file, error)
+
     def take_replayed(self) -> Replayed:
         """What was found in the log at the start, once."""
         replayed, self._replayed = self._replayed, None
@@ -356,9 +374,9 @@ class Store:
             self._files.write_chunk(*job.chunk)
         if job.install is not None:
             assert not job.entries and job.install.term <= self._meta.state.current_term
-            self._files.install(job.install)
+            self._files.install(job.install, job.spares)
         if job.compact is not None:
-            self._files.compact(job.compact)
+            self._files.compact(job.compact, job.spares)
         job.filed = True
 
     def _make_room(self, jobs: list[Job]) -> None:
@@ -369,7 +387,7 @@ class Store:
                 return
             if (job.compact is not None and not job.filed
                     and job.compact.meta.index <= self.last_index):
-                self._files.compact(job.compact)
+                self._files.compact(job.compact, job.spares)
                 job.filed = True
 
     def raise_floor(self) -> None:
@@ -394,10 +412,16 @@ class Store:
 
         A caller whose core has truncated its log gives its stable index as `last_max`, since the
         file shows the old entries until the job that replaces them is done.
+        Raises CorruptFileError or ReadError, and marks the log as damaged then.
         """
         while True:
             log = self._files.log
-            entries = log.read(first, log.last_index if last_max is None else last_max, bytes_max)
+            last = log.last_index if last_max is None else last_max
+            try:
+                entries = log.read(first, last, bytes_max)
+            except BAD_FILE_ERRORS as error:
+                self.mark_damaged(log, str(error))
+                raise
             if entries is not None:
                 return entries      # None: another log took its place just now
 

@@ -149,23 +149,23 @@ def _base_above(real):
 
 def _log_first(real):
     """The log takes its place before the snapshot does."""
-    def install_files(files, meta):
+    def install_files(files, meta, spares):
         files.abandon("")
         if files._next_log is None:
-            files._prepare_install(meta)
+            files._prepare_install(meta, spares)
         if files._disk.exists(NEW_LOG_NAME):
             files._disk.rename(NEW_LOG_NAME, "log")
             files._disk.sync_directory()
             files._next_log._name = "log"
-        real(files, meta)
+        real(files, meta, spares)
     return install_files
 
 
 def _all_at_once(real):
     """The directory is synced only in the end."""
-    def compact(files, compaction):
+    def compact(files, compaction, spares):
         with patch.object(files._disk, "sync_directory", lambda: None):
-            real(files, compaction)
+            real(files, compaction, spares)
     return compact
 
 

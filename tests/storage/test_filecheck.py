@@ -1,10 +1,12 @@
 """Data directories that disappear, or change, under who has them open; and what only looks so."""
 
+import itertools
 import os
 import shutil
 import tempfile
 import threading
 import unittest
+from pathlib import Path
 from unittest import mock
 
 from raftnet.errors import FilesLostError, StorageError
@@ -58,6 +60,7 @@ class PresenceCase(unittest.TestCase):
         for _ in range(5):
             self.clock_s += 1
             self.presence.check_contents()
+        self.assertFalse(self.store.found_damage)
 
     def file(self, name: str) -> str:
         return os.path.join(self.path, name)
@@ -104,25 +107,6 @@ class LostTest(PresenceCase):
                 os.replace(self.path + ".aside", self.file(name))
                 self.look()
 
-    def test_somebody_writes_into_it(self):
-        for name in FILES:
-            with open(self.file(name), "rb") as file:
-                data = file.read()
-            for changed in (b"", data[:30], bytes(len(data))):
-                with self.subTest(name, length=len(changed)):
-                    with open(self.file(name), "wb") as file:
-                        file.write(changed)
-                    self.assert_lost(self.file(name))
-                    with open(self.file(name), "wb") as file:
-                        file.write(data)
-                    self.look()
-
-    def test_an_emptied_log_that_is_appended_to(self):
-        with open(self.file("log"), "wb"):
-            pass
-        self.store.perform([job([entry(31)])])
-        self.assert_lost(self.file("log"))
-
     def test_the_directory_is_deleted(self):
         shutil.rmtree(self.path)
         self.assert_lost("the data directory is no longer accessible", "--restore")
@@ -142,6 +126,41 @@ class LostTest(PresenceCase):
         self.assertIn("directory is no longer accessible", str(self.presence.explain(error)))
         os.mkdir(self.path)
         self.assertIn("emptied or replaced", str(self.presence.explain(error)))
+
+
+class DamageTest(PresenceCase):
+    """A file that keeps its name but not its contents is written again."""
+
+    def assert_reported(self, name):
+        self.presence.check_contents()
+        self.assertIn(self.file(name), self.store.found_damage.popleft())
+        self.look()
+
+    def test_somebody_writes_into_it(self):
+        changes = (lambda data: b"", lambda data: data[:30], lambda data: bytes(len(data)))
+        for name, change in itertools.product(FILES, changes):
+            with self.subTest(name, change=changes.index(change)):
+                path = Path(self.file(name))
+                data = path.read_bytes()
+                path.write_bytes(change(data))
+                self.assert_reported(name)
+                if name in ("meta", "identity"):
+                    self.assertEqual(path.read_bytes(), data)
+                else:
+                    (file,) = self.store.damaged_files
+                    self.assertEqual(file.path, str(path))
+                    path.write_bytes(data)
+                    file.damage = ""
+
+    def test_an_emptied_log_that_is_appended_to(self):
+        os.truncate(self.file("log"), 0)
+        self.store.perform([job([entry(31)])])
+        self.assert_reported("log")
+
+    def test_a_record_is_lost_before_the_first_look_at_it(self):
+        self.store.perform([job([entry(31)])])
+        os.truncate(self.file("log"), self.store.log_bytes - 5)
+        self.assert_reported("log")
 
 
 class OwnChangesTest(PresenceCase):
@@ -197,6 +216,7 @@ class OwnChangesTest(PresenceCase):
     def test_a_full_disk_kept_a_vote_from_one_slot(self):
         meta, _, _ = self.store.files
         self.disk.write_at(meta.handle, 0, bytes(68))
+        meta.is_interrupted = True
         self.look()
 
     def test_what_an_idle_node_spends(self):

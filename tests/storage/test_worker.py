@@ -114,7 +114,7 @@ class TestDiskWorker(WorkerCase):
             self.worker.submit(compact)
             self.assertTrue(self.worker.stop(LIMIT_S))
 
-    def test_damage_found_by_a_compaction_is_final(self):
+    def test_damage_found_by_a_compaction_marks_the_log(self):
         for number in range(1, 9):
             self.worker.submit(self.job(number))
         self.wait_until(lambda: self.worker.done == 8)
@@ -122,8 +122,9 @@ class TestDiskWorker(WorkerCase):
         compact = compact_job(self.disk, 4, 1, 2)
         compact.number = 9
         self.worker.submit(compact)
-        self.wait_until(lambda: self.worker.failure is not None)
-        self.assertIn("log: damaged at byte", str(self.worker.failure))
+        self.wait_until(lambda: self.store.found_damage and not self.store.compacting)
+        self.assertIn("log: damaged at byte", self.store.found_damage[0])
+        self.assertEqual((self.worker.failure, self.store.log_base_index), (None, 0))
 
     def test_a_full_disk_does_not_hold_up_the_end(self):
         self.disk.full = True

@@ -94,9 +94,11 @@ CASES = {
                        [{"raftnet_disk_nearly_full": "0x30"}]),
     "DiskFullSoon": ([{"raftnet_disk_free_bytes": "1000-1x30"}, {"raftnet_disk_full": "1x30"}],
                      [{"raftnet_disk_free_bytes": "9000-1x30", "raftnet_disk_full": "0x30"}]),
-    "DiskDamage": ([{"raftnet_damaged_pages_found_total": "0x29 2"}],
+    "DiskDamage": ([{"raftnet_damaged_pages_found_total": "0x29 2"},
+                    {"raftnet_damaged_files_found_total": "0x29 1"}],
                    [{"raftnet_damaged_pages_found_total": "0x30"}]),
-    "RepairStuck": ([{"raftnet_damaged_pages": "1x30"}], [{"raftnet_damaged_pages": "0x29 1"}]),
+    "RepairStuck": ([{"raftnet_damaged_pages": "1x30"}, {"raftnet_damaged_files": "1x30"}],
+                    [{"raftnet_damaged_pages": "0x29 1"}]),
     "SlowSyncs": ([{SYNCS % "0.1": "0x30", SYNCS % "1": "0+9x30", SYNCS % "+Inf": "0+9x30"}],
                   [{SYNCS % "0.1": "0+9x30", SYNCS % "1": "0+9x30", SYNCS % "+Inf": "0+9x30"}]),
 }

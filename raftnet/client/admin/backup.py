@@ -239,7 +239,7 @@ class Backups:
             if file.checksum != crc32(held.checksum.to_bytes(4, "big"), held.checksum):
                 raise StorageError(
                     f"the snapshot from {held.address} is damaged (it does not match its checksum "
-                    f"{held.checksum:08x}): back up from another node with --local")
+                    f"{held.checksum:08x}): retry, or back up from another node with --local")
             file.finish()
             return held
 

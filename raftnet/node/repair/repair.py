@@ -19,6 +19,7 @@ from raftnet.node.repair.fetcher import OLDER, PART_BYTES, POLL_MS, Fetcher, Ste
 from raftnet.node.snapshots.snapshots import Snapshots
 from raftnet.node.state import NodeState
 from raftnet.raft.core import Raft
+from raftnet.storage.disk import BAD_FILE_ERRORS
 from raftnet.storage.pagefiles import RESTART_ADVICE, PageFiles
 from raftnet.storage.pagetable import Place
 from raftnet.wire.bodies import WANTED_MAX, Bodies, Wanted
@@ -155,7 +156,7 @@ class Repair:
     def _report_stuck(self) -> Steps[None]:
         """Save the bodies that were found, so that a restore from this node loses only the rest."""
         state, damage = self._state, self._state.damage
-        if self._has_copies:
+        if self._has_copies or state.store.damaged_files:
             self.donor.forget()
             damage.snapshot, damage.wants_snapshot = state.store.snapshot, True
             yield 0
@@ -191,7 +192,10 @@ class Repair:
         index = min(log.commit_index, log.stable_index, max(
             (reply.applied_index for reply in members.values() if reply.is_stalled), default=0))
         if index > state.machine.applied_index and not self._snapshots.receiver.pinned_index:
-            yield from self.donor.look_ahead(index)
+            try:
+                yield from self.donor.look_ahead(index)
+            except BAD_FILE_ERRORS:
+                self._snapshots.scrub.start()
         return False
 
     def _fetch_snapshot(self) -> Steps[None]:

@@ -96,6 +96,8 @@ class Figures:
             "schedules": len(executor.schedules.by_key),
             "log_bytes": status.log_bytes, "disk_full": int(status.disk_full),
             "damaged_pages": len(state.damage.pages), "damaged_pages_found": state.damage.found,
+            "damaged_files": len(state.store.damaged_files),
+            "damaged_files_found": state.damage.files_found,
             "repair_stuck": int(state.damage.is_stuck),
             "disk_needed_bytes": self._memory.disk_needed_bytes,
             "disk_nearly_full": int(self._memory.refuses_for_disk),

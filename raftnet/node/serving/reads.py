@@ -28,6 +28,7 @@ from raftnet.node.snapshots.snapshots import Snapshots
 from raftnet.node.state import REPAIRING, NodeState
 from raftnet.raft.install import Incoming
 from raftnet.raft.membership import Member
+from raftnet.storage.disk import BAD_FILE_ERRORS
 from raftnet.wire import listings, moves, requests
 from raftnet.wire.commands import Status
 from raftnet.wire.frames import Kind
@@ -294,7 +295,12 @@ class Reads:
             return self._snapshots.read(client, request_id, *what)
         if kind == Kind.WATCH:
             return self._begin_watch(question)
-        body = self._log_reply(*what)
+        try:
+            body = self._log_reply(*what)
+        except BAD_FILE_ERRORS:
+            state.refuse(client, request_id, ErrorCode.NOT_READY, "this node is replacing its "
+                         "damaged log: retry")
+            return 0
         state.answers.append((client, request_id, Kind.LOG_REPLY, body))
         state.actions.say("request_log", "sent the log from index %d to a client", what[0])
         return len(body)
@@ -425,6 +431,8 @@ class Reads:
         if raft is None:
             return state.why_not_serving()[1]
         notes = [state.damage.note] if state.damage.pages else []
+        if state.store.damaged_files:
+            notes.append("writing damaged files again from memory: keep this node running")
         if self._snapshots.replay.failure:
             notes.append(self._snapshots.replay.failure)
         if self._snapshots.making:

@@ -1,6 +1,7 @@
 """Capture: a snapshot of the running machine, which a forked copy of the node writes."""
 
 from collections.abc import Iterable
+from contextlib import closing
 from dataclasses import dataclass
 
 from raftnet.errors import DamagedError, StorageError
@@ -28,11 +29,11 @@ class Capture:
         order = self.order
         write_snapshot(disk, order.name, order.index, order.term, self.membership_index,
                        self.membership, order.digest, order.cluster_id, self.pieces, self.pages)
-        made = SnapshotFile.open(disk, order.name)
         try:
-            made.verify_checksum()
-        finally:
-            made.close()
+            with closing(SnapshotFile.open(disk, order.name)) as made:
+                made.verify_checksum()
+        except DamagedError as error:       # only the new file is bad, so the node can try again
+            raise StorageError(str(error)) from error
         if made.pages:
             sync_pages(disk, {place.file for place in made.pages})
 

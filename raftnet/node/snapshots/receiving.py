@@ -9,7 +9,7 @@ If most of the received file is pages, it becomes a page file, so that they are 
 from collections import deque
 from collections.abc import Iterator
 
-from raftnet.errors import CorruptFileError, DiskFullError, MalformedError
+from raftnet.errors import DiskFullError, MalformedError
 from raftnet.machine.dismantle import dismantle
 from raftnet.machine.machine import Machine
 from raftnet.machine.snapshot.state import StateLoader
@@ -17,46 +17,26 @@ from raftnet.node.logs.actionlog import WARNING
 from raftnet.node.snapshots.rebuild import check_machine
 from raftnet.node.state import NodeState
 from raftnet.raft.types import SnapshotId, SnapshotMeta
+from raftnet.storage.disk import BAD_FILE_ERRORS
 from raftnet.storage.pagetable import Place
 from raftnet.storage.snapshot import RECEIVED_NAME, SnapshotFile
 
 
 class Receiver:
-    """Both ends of a snapshot that has arrived: the follower loads it, and the leader verifies its
-    own copy if the follower rejects it."""
+    """Loads a snapshot that has arrived."""
 
     def __init__(self, state: NodeState) -> None:
         self._state = state
         self._config = state.config.snapshot
         self._building: Iterator[int] | None = None
         self._built: tuple[SnapshotMeta, Machine, list[Place]] | None = None
-        self._verifying: Iterator[int] | None = None
         self._replaced: Iterator[None] | None = None    # a machine that is given back in slices
         self.pinned_index = 0       # of the snapshot whose pages must stay until it is installed
 
     @property
     def is_busy(self) -> bool:
         """Whether slices wait to be worked on: the next turn should follow at once."""
-        return (self._building is not None or self._replaced is not None
-                or self._verifying is not None)
-
-    def doubted(self, identity: SnapshotId) -> None:
-        """A follower says that what it received is not that snapshot: is this node's file whole?"""
-        current = self._state.store.snapshot
-        if self._verifying is None and current is not None and current.meta.identity == identity:
-            self._state.actions.say("install", "a follower rejected the snapshot up to entry %d: "
-                                    "verifying this node's copy", identity.index, level=WARNING)
-            self._verifying = self._verify(current)
-
-    def _verify(self, file: SnapshotFile) -> Iterator[int]:
-        """Gives the bytes of each piece. Raises StorageError: the node ends, and heals at its
-        next start. The pages were verified when they were sent."""
-        for piece in file.pieces():
-            yield len(piece)
-            if file.closed:
-                return
-        self._state.actions.say("install", "this node's snapshot up to entry %d is intact",
-                                file.meta.index)
+        return self._building is not None or self._replaced is not None
 
     def received(self, identity: SnapshotId) -> None:
         """All bytes of it are here: build it, slice by slice."""
@@ -67,7 +47,6 @@ class Receiver:
         if self._replaced is not None and next(self._replaced, True):
             self._replaced = None
         self._building = self._slice(self._building)
-        self._verifying = self._slice(self._verifying)
 
     def _slice(self, work: Iterator[int] | None) -> Iterator[int] | None:
         """Go on with it for a slice; None where nothing is left."""
@@ -121,7 +100,7 @@ class Receiver:
                 loader.adopt(extents)
             machine = loader.finish()
             check_machine(machine, file)
-        except (CorruptFileError, MalformedError, DiskFullError) as error:
+        except (*BAD_FILE_ERRORS, MalformedError, DiskFullError) as error:
             state.actions.say("install", "rejected the received snapshot: %s", error, level=WARNING)
             raft.snapshot_refused(identity)
             return

@@ -11,6 +11,7 @@ and is not cut while one of them installs (receiving.py), up to a bound.
 Besides the size of the log, three parts ask for snapshots: footprint.py to shrink the files,
 backlog.py to save new pages, and replay.py to keep the next start short. A snapshot that
 refers to damaged pages or emptied files (sparsefiles.py) is replaced even without a newer entry.
+The same holds if the snapshot or the log is damaged, and a damaged log keeps no tail.
 """
 
 from contextlib import nullcontext
@@ -26,9 +27,12 @@ from raftnet.node.snapshots.footprint import Footprint
 from raftnet.node.snapshots.rebuild import SnapshotOrder
 from raftnet.node.snapshots.receiving import Receiver
 from raftnet.node.snapshots.replay import Replay
+from raftnet.node.snapshots.scrub import Scrub
 from raftnet.node.snapshots.sparsefiles import SparseFiles
 from raftnet.node.state import REPAIRING, NodeState
+from raftnet.raft.entry import Entry
 from raftnet.raft.types import Compaction, Job, Snapshot, SnapshotMeta
+from raftnet.storage.disk import BAD_FILE_ERRORS
 from raftnet.storage.pagetable import SUSPECT_NAME
 from raftnet.storage.records import HEADER_BYTES
 from raftnet.storage.snapshot import MADE_PREFIX, SnapshotFile
@@ -63,6 +67,7 @@ class Snapshots:
         self.footprint = Footprint(self._state)
         self.receiver = Receiver(self._state)
         self.replay = Replay(self._state, 0)
+        self.scrub = Scrub(self._state)
         self._backlog = Backlog(self._state)
         self._sparse_files = SparseFiles(self._state)
         self._replace_ms: int | None = None         # from then on, a snapshot frees disk space
@@ -127,6 +132,7 @@ class Snapshots:
                 and self._sparse_files.tick() and self._current and self._current.pages):
             self._replace_ms = 0
         self.receiver.go_on()
+        self.scrub.tick()
         is_due = self._order is None and self._is_due()
         self.needs_machine = is_due and state.machine.is_lent
         if is_due and not self.needs_machine:
@@ -160,7 +166,7 @@ class Snapshots:
         state = self._state
         if state.is_stalled:
             return state.damage.wants_snapshot and self._must_replace()
-        if (state.damage.wants_snapshot or self._replace_ms is not None) and self._must_replace():
+        if (self._is_repair() or self._replace_ms is not None) and self._must_replace():
             return True
         is_wanted = (self.footprint.wants_snapshot or self._backlog.wants_snapshot
                      or self.replay.wants_snapshot)
@@ -184,14 +190,21 @@ class Snapshots:
             grown = store.log_bytes
         return is_wanted or grown > self._trigger_bytes
 
+    def _is_repair(self) -> bool:
+        return self._state.damage.wants_snapshot or bool(self._state.store.damaged_files)
+
     def _must_replace(self) -> bool:
         state = self._state
-        if state.damage.wants_snapshot:
+        if self._is_repair():
             self._retry_ms = min(self._retry_ms, state.now_ms + _REPAIR_RETRY_MS)
         if state.now_ms < self._retry_ms or state.disk_full or self.receiver.pinned_index:
             return False
+        if state.store.damaged_files:
+            return state.machine.applied_index > 0
         if state.damage.wants_snapshot:
             return state.damage.snapshot is self._current
+        if self._replace_ms is None:        # the disk's thread has just replaced the damaged file
+            return False
         # Readers know a snapshot only by its index, so they must finish first.
         used_ms = self._used_ms.get(state.machine.applied_index)
         return state.now_ms >= self._replace_ms and (
@@ -262,6 +275,10 @@ class Snapshots:
         """Whether that one is still wanted: not after this node has left its cluster."""
         return order is self._order
 
+    def is_from_memory(self, order: SnapshotOrder) -> bool:
+        """Whether that one is still wanted, and a fork of this node makes it."""
+        return self.is_current(order) and self._is_forked
+
     def made(self, order: SnapshotOrder) -> None:
         """The file is there."""
         self._state.due_ms = 0
@@ -271,7 +288,11 @@ class Snapshots:
             self._order = None
             self.replay.checked(self._replayed_index, "")
             return
-        made = SnapshotFile.open(self._state.store.disk, order.name)
+        try:
+            made = SnapshotFile.open(self._state.store.disk, order.name)
+        except BAD_FILE_ERRORS as error:
+            self.failed(order, str(error))
+            return
         self._made = made.meta
         made.close()
         if self._is_forked or not self._has_backlog:
@@ -294,9 +315,11 @@ class Snapshots:
         state.due_ms = 0
         if not self.is_current(order):
             return
+        if not self._is_forked:     # the process has read the files, which may be the cause
+            state.damage.is_suspected |= state.store.disk.exists(SUSPECT_NAME)
+            self.scrub.start()
         if not order.name:
             self._order = None
-            state.damage.is_suspected |= state.store.disk.exists(SUSPECT_NAME)
             if state.raft.log.snapshot_index == self._replayed_index:   # else an install came first
                 self.replay.checked(self._replayed_index, reason)
             return
@@ -304,7 +327,8 @@ class Snapshots:
             state.store.disk.remove(order.name)     # a part of it: it takes up space
         self._dead_forks += has_died and self._is_forked
         if has_died and self._is_forked and (
-                state.damage.pages or self._has_backlog and self._dead_forks < _FORKS_MAX):
+                state.damage.pages or state.store.damaged_files
+                or self._has_backlog and self._dead_forks < _FORKS_MAX):
             self._order, self._replace_ms = None, 0
             self._retry_ms = state.now_ms + _FORK_RETRY_MS * self._dead_forks
             state.actions.say("snapshot", "%s; trying again", reason, level=WARNING)
@@ -342,14 +366,21 @@ class Snapshots:
             return
         if log.stable_index < meta.index:
             return              # applied, but not durable here yet
+        if store.is_log_damaged:
+            self._begin_cut(meta.index, log.in_memory_after(meta.index))
+            return
         base_index = log.base_index if self._keeps_log(meta.index) else self._base(meta.index)
         installing = state.raft.installing_to()
         if installing and store.log_bytes < self._config.held_log_bytes_max:
-            if not self._askers:
+            if not (self._askers or store.damaged_files):
                 return
             base_index = log.base_index     # they get it now, and the log stays
-        self._cutting = Job(state.job_number, None, [],
-                            compact=Compaction(self._order.name, meta, base_index))
+        self._begin_cut(base_index, [])
+
+    def _begin_cut(self, base_index: int, spares: list[Entry]) -> None:
+        state = self._state
+        self._cutting = Job(state.job_number, None, [], spares=spares,
+                            compact=Compaction(self._order.name, self._made, base_index))
         state.disk.write([self._cutting])
 
     def _keeps_log(self, index: int) -> bool:
@@ -387,7 +418,7 @@ class Snapshots:
         self._cutting = self._order = self._made = None
         if failure:
             self._fail(failure)
-        elif order is not None:
+        elif order is not None and not store.is_log_damaged:
             state.actions.say("snapshot", "compacted the log: it now starts after entry %d and has "
                               "%d bytes", store.log_base_index, store.log_bytes)
 
@@ -447,22 +478,28 @@ class Snapshots:
         return [*([self._current] if self._current is not None else []), *self._kept]
 
     def _read(self, file: SnapshotFile, offset: int, count: int) -> bytes | None:
-        """Return None if a page is damaged. Finding that starts the repair."""
+        """Return None if the file or a page is damaged. Finding that starts the repair."""
         state = self._state
-        if file is state.damage.snapshot or (
+        if file.damage or file is state.damage.snapshot or (
                 state.pages is not None and not state.pages.verify(file.pages_from(offset, count))):
             state.due_ms = 0
             return None
         if file in self._kept:
             self._kept[file] = self._state.now_ms + self._config.kept_ms
         self._used_ms[file.meta.index] = self._state.now_ms
-        return file.read(offset, count)
+        try:
+            return file.read_checked(offset, count)
+        except BAD_FILE_ERRORS as error:
+            state.store.mark_damaged(file, str(error))
+            state.due_ms = 0
+            return None
 
     def take(self, client, request_id: int) -> None:
         """A client wants one that has everything applied so far."""
         state = self._state
         applied = state.machine.applied_index
-        if self._current not in (None, state.damage.snapshot) and self.index >= applied:
+        is_usable = self._current not in (None, state.damage.snapshot) and not self._current.damage
+        if is_usable and self.index >= applied:
             self._answer(client, request_id)
             return
         if not applied:     # and a node that was removed never hears what is committed
@@ -502,8 +539,8 @@ class Snapshots:
                          f"{file.meta.size} bytes")
         elif (data := self._read(file, offset,
                                  min(count, PART_BYTES_MAX, file.meta.size - offset))) is None:
-            state.refuse(client, request_id, ErrorCode.NO_SNAPSHOT, "this snapshot has a damaged "
-                         "page, which the node is repairing: take a new snapshot")
+            state.refuse(client, request_id, ErrorCode.NO_SNAPSHOT, "this snapshot is damaged, "
+                         "and the node is repairing it: take a new snapshot")
         else:
             state.answers.append((client, request_id, Kind.SNAPSHOT_PART, (
                 encode_snapshot_part(Part(index, file.meta.size, offset, data)))))

@@ -4,11 +4,12 @@ import unittest
 from unittest import mock
 
 from raftnet.config import Config, RaftConfig, SnapshotConfig
-from raftnet.errors import CorruptFileError, ErrorCode, MalformedError
+from raftnet.errors import ErrorCode, MalformedError
 from raftnet.node.snapshots.capture import Capture
 from raftnet.node.snapshots.rebuild import make_snapshot
 from raftnet.node.snapshots.snapshots import Snapshots
 from raftnet.storage.currentfiles import CurrentFiles
+from raftnet.storage.snapshot import SnapshotFile
 from raftnet.wire import commands, requests, snapshots
 from raftnet.wire.frames import Kind
 from tests.support.replicas import Nodes, ReplicaCase
@@ -290,7 +291,7 @@ class TestInstalling(SnapshotCase):
                          ({}, None))
         self.assertTrue(nodes.nodes[away].state.machine.executor.queues.by_name)
 
-    def test_a_leader_whose_own_file_is_damaged_ends(self):
+    def test_a_leader_whose_own_file_is_damaged_replaces_it(self):
         nodes = self.begin(small(log_bytes_min=1_000_000))
         away = next(a for a in ADDRESSES if nodes.nodes[a] is not nodes.serving())
         nodes.kill(away)
@@ -304,9 +305,11 @@ class TestInstalling(SnapshotCase):
         leader.disk.write_at(handle, 400, bytes([byte[0] ^ 1]))
         leader.disk.close(handle)
         nodes.revive(away)
-        with self.assertRaises(CorruptFileError) as raised:
+        # As in a transfer that another leader has begun, only the follower sees the damage.
+        with mock.patch.object(SnapshotFile, "read_checked", SnapshotFile.read):
             nodes.run_until(nodes.settled)
-        self.assertIn("127.0.0.1", raised.exception.path)
+        leader.state.store.snapshot.verify()
+        self.assertEqual(leader.state.damage.files_found, 1)
         self.assertTrue(any("verifying this node's copy" in line for line in leader.lines.lines))
 
 

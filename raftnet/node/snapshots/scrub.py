@@ -1,0 +1,75 @@
+"""Scrub: reads the whole snapshot and log in slices, to find damage before a restart needs them."""
+
+from collections.abc import Iterator
+
+from raftnet.node.logs.actionlog import WARNING
+from raftnet.node.state import NodeState
+from raftnet.raft.types import SnapshotId
+from raftnet.storage.disk import BAD_FILE_ERRORS
+from raftnet.storage.logfile import LogFile
+from raftnet.storage.snapshot import SnapshotFile
+
+_PAUSE_MS = 5       # between two slices, for the node's other work
+
+
+class Scrub:
+    """Runs once an hour, and whenever there is a reason to doubt the files. It writes nothing."""
+
+    def __init__(self, state: NodeState) -> None:
+        self._state = state
+        self._config = state.config.snapshot
+        self._sizes: Iterator[int] | None = None    # of the blocks and records that it reads
+        self._due_ms = state.now_ms + self._config.check_ms
+
+    def start(self) -> None:
+        """Read the files now, unless that is happening already."""
+        self._due_ms = self._state.due_ms = 0
+
+    def doubted(self, identity: SnapshotId) -> None:
+        """Handle a follower's report that it received a damaged snapshot."""
+        current = self._state.store.snapshot
+        if self._sizes is None and current is not None and current.meta.identity == identity:
+            self._state.actions.say("install", "a follower rejected the snapshot up to entry %d: "
+                                    "verifying this node's copy", identity.index, level=WARNING)
+            self.start()
+
+    def tick(self) -> None:
+        """Read a slice if one is due."""
+        state = self._state
+        if state.now_ms >= self._due_ms:
+            self._read_slice()
+        if self._sizes is not None:
+            state.due_ms = min(state.due_ms, self._due_ms)
+
+    def _read_slice(self) -> None:
+        if self._sizes is None:
+            self._sizes = self._read_files()
+        left_bytes = self._config.slice_bytes
+        for size in self._sizes:
+            left_bytes -= size
+            if left_bytes <= 0:
+                self._due_ms = self._state.now_ms + _PAUSE_MS
+                return
+        self._sizes = None
+        self._due_ms = self._state.now_ms + self._config.check_ms
+
+    def _read_files(self) -> Iterator[int]:
+        store = self._state.store
+        _, log, snapshot = store.files
+        if snapshot is not None:
+            yield from self._read(snapshot, map(len, snapshot.pieces()))
+        yield from self._read(log, log.verify())
+        if not store.damaged_files:
+            self._state.actions.say("scrub", "this node's snapshot and log are intact")
+
+    def _read(self, file: LogFile | SnapshotFile, sizes: Iterator[int]) -> Iterator[int]:
+        """Read one file, until it is replaced or turns out to be damaged."""
+        store = self._state.store
+        store.disk.drop_cache(file.handle)      # a cached copy would hide a bad sector
+        try:
+            for size in sizes:
+                yield size
+                if file not in store.files:
+                    return
+        except BAD_FILE_ERRORS as error:
+            store.mark_damaged(file, str(error))
