@@ -150,7 +150,7 @@ class Campaign:
         cluster = SimulatedCluster(seed, count, clients, network=network,
                                    echo=print if arguments.verbose else None,
                                    workers=arguments.workers, with_jobs=with_jobs,
-                                   tiny_pages=tiny_pages, with_memory=True)
+                                   tiny_pages=tiny_pages, with_memory=True, with_bad_sectors=True)
         violation = self._violation(cluster, DURATION_MS)
         self._count(cluster)
         self.used.update(cluster.job_invariants.used)

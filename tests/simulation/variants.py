@@ -19,7 +19,7 @@ sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspa
 
 from tests.simulation import (
     broken_jobs, broken_members, broken_messages, broken_node, broken_paging, broken_raft,
-    broken_receives, broken_shards, broken_snapshots, broken_work)
+    broken_receives, broken_sectors, broken_shards, broken_snapshots, broken_work)
 from tests.simulation.breaking import Caught, Variant
 from tests.simulation.cores import all_cores
 
@@ -29,7 +29,8 @@ VARIANTS = {variant.name: variant
                             *broken_node.VARIANTS, *broken_snapshots.VARIANTS,
                             *broken_work.VARIANTS, *broken_jobs.VARIANTS,
                             *broken_messages.VARIANTS, *broken_paging.VARIANTS,
-                            *broken_shards.VARIANTS, *broken_receives.VARIANTS]}
+                            *broken_shards.VARIANTS, *broken_receives.VARIANTS,
+                            *broken_sectors.VARIANTS]}
 # Searched by name only: no seed is known yet that shows them.
 UNCAUGHT = {variant.name: variant
             for variant in [*broken_raft.UNCAUGHT, *broken_node.UNCAUGHT]}

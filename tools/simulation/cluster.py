@@ -86,7 +86,8 @@ class SimulatedCluster:
     and list single messages. `tiny_pages`: the nodes page almost every body, and their page
     files fail if the profile has any faults. `beside` has a scheduler, network and trace to share.
     `with_memory`: in some seeds the nodes run short of memory. `with_receives`: workers with jobs
-    also send RECEIVE and SETTLE; by default in two of five seeds.
+    also send RECEIVE and SETTLE; by default in two of five seeds. `with_bad_sectors`: in most
+    seeds, files are also damaged under running nodes.
     """
 
     def __init__(self, seed: int, count: int = 3, clients: int = 3, profile: Profile | None = None,
@@ -94,7 +95,8 @@ class SimulatedCluster:
                  echo: Callable[[str], None] | None = None, workers: int | None = None,
                  with_tokens: bool = True, with_endings: bool | None = None,
                  with_jobs: bool = False, with_messages: bool = True, tiny_pages: bool = False,
-                 beside=None, with_memory: bool = False, with_receives: bool | None = None):
+                 beside=None, with_memory: bool = False, with_receives: bool | None = None,
+                 with_bad_sectors: bool = False):
         self.seed = seed
         self.has_tiny_pages = tiny_pages
         self.paging_counts: Counter[str] = Counter()        # of all page files
@@ -119,7 +121,8 @@ class SimulatedCluster:
         self.job_invariants = JobInvariants(Machine(self.config.machine, self.config.wire))
         self.work_history = WorkHistory(self.config.machine)
         self.trace = beside.trace if beside else Trace(echo)
-        self.profile = profile or self._draw_profile()
+        self.profile = profile or self._draw_profile(with_bad_sectors)
+        self.has_bad_sectors = not set(faults.SECTOR_KINDS).isdisjoint(self.profile.faults)
         if network is not None:
             self.profile.network = network
         self.network = (beside.network if beside
@@ -157,7 +160,7 @@ class SimulatedCluster:
             return chosen.choice(_JOB_WORKERS)
         return 0 if chosen.randrange(100) < _WORKLESS_PERCENT else chosen.randint(1, _WORKERS_MAX)
 
-    def _draw_profile(self) -> Profile:
+    def _draw_profile(self, with_bad_sectors: bool) -> Profile:
         randint, chance = self.scheduler.randint, self.scheduler.chance
         delay = randint(0, 40) if chance(50) else 1
         network = NetworkProfile(delay, randint(0, delay), *(
@@ -172,6 +175,8 @@ class SimulatedCluster:
             names += (MOVE_ALL,)
         if self.has_tiny_pages:
             names += random.Random(f"page faults {self.seed}").randint(0, 3) * faults.PAGE_KINDS
+        if with_bad_sectors:
+            names += random.Random(f"sectors {self.seed}").randint(0, 2) * faults.SECTOR_KINDS
         chosen = random.Random(f"network {self.seed}")  # the other draws stay as they are
         if chosen.randrange(100) < _SLOW_PERCENT:
             network = NetworkProfile.parse(chosen.choice(SLOW_NETWORKS))

@@ -6,9 +6,12 @@ Not noticed can be: what happens to the records of the log's very last batch, an
 behind the entry that `meta` names as durable; files of a directory without identity, which has no
 history yet. Any other is named and healed, or costs nothing: which of the two is the invariants'
 to judge (promises.py). Pages are damaged on any number of nodes, because that costs no vote
-(pagerules.py).
+(pagerules.py). Other damage under a running node is in badsectors.py.
 """
 
+from contextlib import suppress
+
+from raftnet.errors import StorageError
 from raftnet.storage.damage import HEALING_NAME
 from raftnet.storage.logfile import LOG_NAME
 from raftnet.storage.metafile import (
@@ -24,6 +27,7 @@ _HUNG_DISK_MS = 10_000
 _LONG_MS_MIN, _LONG_MS_MAX = 5_000, 20_000
 _ROOM_MAX = 30_000              # bytes left on a disk that stays full for long
 _FILE_CHECK_MS_MAX = 1_000      # until a running node notices that a file is gone
+_FLOOR_OPERATIONS = 4           # a write and a sync for each slot of meta
 _BLOCK_BYTES = (64, 512, 4_096)
 _NAMES = (LOG_NAME, LOG_NAME, SNAPSHOT_NAME, SNAPSHOT_NAME, META_NAME, IDENTITY_NAME, HEALING_NAME)
 
@@ -67,7 +71,24 @@ class DiskFaults:
         """One operation of those to come."""
         node.disk.fail_at(self._scheduler.randint(1, 50), self._scheduler.chance(50))
 
+    def torn_floor(self, node: SimulatedNode) -> None:
+        """The power fails while the floor is raised, which must not look like damage."""
+        node.disk.fail_at(self._chosen.randint(1, _FLOOR_OPERATIONS), self._chosen.random() < 0.5,
+                          dies=True)
+        with suppress(StorageError):
+            node.state.store.raise_floor()
+        node.crash(power_loss=True, is_writing=False)
+
     # --- damage
+
+    def bad_sector(self, node: SimulatedNode) -> None:
+        """A file other than a page file is damaged under the running node."""
+        node.sectors.hit_any_file()
+
+    def lost_tail(self, node: SimulatedNode) -> None:
+        """The log loses its end, and the power fails before the node can notice."""
+        node.sectors.hit_end_of_log()
+        node.crash(power_loss=True, is_writing=False)
 
     def bit_flip(self, node: SimulatedNode) -> None:
         """One bit of the log or of meta changes while the node is down."""
@@ -125,7 +146,7 @@ class DiskFaults:
             node.disk.spoil(RECEIVED_NAME, self._chosen.randrange(size))
 
     def _damage(self, node: SimulatedNode, name: str, how) -> None:
-        if node.old_copy or not self._cluster.may_lose(node):
+        if node.old_copy or node.damaged or not self._cluster.may_lose(node):
             return
         node.crash(power_loss=True)
         files = node.disk.list()

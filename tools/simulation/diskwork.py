@@ -161,6 +161,7 @@ class DiskWork:
             if store.compacting:
                 heard |= store.compaction_step(node.cluster.chosen.randint(1, _COPY_BYTES_MAX))
         except StorageError as error:
+            node.sectors.judge_stop(error)
             self._failed = True             # never tried again: a failed sync ends the process
             self._batch = []
             self._stop(str(error))
@@ -227,7 +228,7 @@ class DiskWork:
                 is_wanted = node.replica.snapshots.is_current(order)
                 if is_wanted and node.disk.failures == failures:
                     self._judge_failure(order, error)
-                if is_wanted and order.name and isinstance(error, DamagedError):
+                if node.replica.snapshots.is_from_memory(order) and isinstance(error, DamagedError):
                     self._order = None
                     node.guard(lambda: self._stop(reason))
                     return
@@ -252,7 +253,7 @@ class DiskWork:
             return      # SimulatedPageFiles has judged the fork's read
         if isinstance(error, DamagedError):
             node.cluster.found_damage(node, error)
-        elif not (node.damaged_pages or node.old_copy or node.pages.missing()
+        elif not (node.damaged or node.damaged_pages or node.old_copy or node.pages.missing()
                   or node.state.raft.log.snapshot_index > order.index):
             raise InvariantError("intact files can be snapshotted and checked: "
                                  f"{node.address}: {error}")

@@ -17,6 +17,7 @@ from tools.simulation.node import SimulatedNode
 # Those around snapshots and files; whether they come is drawn apart.
 STORED_KINDS = ("damage", "long full disk", "left behind", "backup")
 PAGE_KINDS = ("page damage", "interrupted switch", "backlog")       # only with tiny pages
+SECTOR_KINDS = ("bad sector", "bad sector", "lost tail", "torn floor")  # see badsectors.py
 KINDS = ("crash", "power loss", "all crash", "pause", "isolate", "one way", "halves", "bridge",
          "minority", "slow link", "slow disk", "hung disk", "full disk", "failing disk", "clock",
          "bit flip", *memberfaults.KINDS, *STORED_KINDS)

@@ -11,6 +11,7 @@ from zlib import crc32
 from raftnet.raft.entry import HEADER_BYTES, Entry, EntryKind
 from raftnet.raft.membership import NO_MEMBERSHIP, Membership, decode_membership, voters_changed
 from raftnet.raft.types import Role, TimeoutNow, Vote, VoteReply
+from raftnet.storage.disk import BAD_FILE_ERRORS
 from tools.simulation import histories
 from tools.simulation.promises import InvariantError, Promises
 from tools.simulation.snapshotrules import SnapshotRules
@@ -405,7 +406,11 @@ def _entries_of(node, first: int, last: int) -> Iterator[Entry]:
     log = node.state.raft.log
     index = max(first, log.base_index + 1)
     while index < log.memory_from and index <= last:
-        entries = node.state.store.read_entries(index, _READ_BYTES, min(last, log.stable_index))
+        _, file, _ = node.state.store.files     # not through the store, which would notice damage
+        try:
+            entries = file.read(index, min(last, log.stable_index), _READ_BYTES)
+        except BAD_FILE_ERRORS:
+            entries = [node.sectors.entry_at(index)]
         yield from entries
         index = entries[-1].index + 1
     for index in range(index, last + 1):

@@ -20,6 +20,7 @@ from raftnet.storage.store import Store
 from raftnet.wire import requests
 from raftnet.wire.frames import Kind, encode_frame
 from tools.simulation.background import SimulatedBackground
+from tools.simulation.badsectors import CHECK_MS_MAX, BadSectors
 from tools.simulation.calendars import SimulatedCalendar
 from tools.simulation.connections import Connections, Link
 from tools.simulation.disk import SimulatedDisk
@@ -90,6 +91,7 @@ class SimulatedNode:
         self._waiting_events: list = []     # what came while paused
         self.connections = Connections(self)
         self._work = DiskWork(self)
+        self.sectors = BadSectors(self)
         self.pages: SimulatedPageFiles | None = None
 
     @property
@@ -120,6 +122,7 @@ class SimulatedNode:
         self._stopping, self._hand_over_deadline_ms = False, None
         self.connections = Connections(self)
         self._work = DiskWork(self, self.cluster.chosen.random() < 0.5)
+        self.sectors = BadSectors(self)
         self.cluster.note(self.address, "start")
         store = self._open()
         if store is not None:
@@ -159,6 +162,11 @@ class SimulatedNode:
         if self.cluster.has_tiny_pages:
             self.config = replace(self.config, paging=draw_paging(self._process_seed()),
                                   snapshot=draw_upkeep(self.config.snapshot, self._process_seed()))
+        if self.cluster.has_bad_sectors:
+            check_ms = min(self.config.snapshot.check_ms, CHECK_MS_MAX)
+            self.config = replace(self.config,
+                                  snapshot=replace(self.config.snapshot, check_ms=check_ms))
+            self.later(0, self.sectors.look)
         self.pages = self.new_page_files()
         self.pages.received = self.received_pages
         # The recorded runs of the broken variants have neither a background nor a memory limit.
@@ -198,10 +206,12 @@ class SimulatedNode:
         self.disk.kill()
         self.cluster.ended(self)
 
-    def crash(self, power_loss: bool) -> None:
-        """End the process; a power loss also takes what was not synced."""
+    def crash(self, power_loss: bool, is_writing: bool = True) -> None:
+        """End the process; a power loss also takes what was not synced. With `is_writing`, the
+        disk may do a part of its pending work first."""
         self.cluster.note(self.address, "power loss" if power_loss else "kill -9")
-        self._work.end_in_the_midst()
+        if is_writing:
+            self._work.end_in_the_midst()
         self._end()
         if power_loss:
             self.disk = self.disk.crash(self.scheduler.randint)
@@ -279,8 +289,10 @@ class SimulatedNode:
         try:
             event()
         except StorageError as error:
+            self.sectors.judge_stop(error)
             self.cluster.note(self.address, f"stops: {error}")
-            self.crash(power_loss=False)
+            # A failed write of meta ends the disk's work too.
+            self.crash(power_loss=False, is_writing=not self.cluster.has_bad_sectors)
 
     def _elapse(self) -> None:
         self.replica.elapse(self._clock_ms())

@@ -207,6 +207,8 @@ class Settling:
                     return f"{node.address} does not know that it was removed"
             elif (replica.state.machine.applied_index, replica.state.machine.digest) != applied:
                 return f"{node.address} does not have the leader's state"
+            elif node.sectors.bad_name:
+                return f"{node.address} has not replaced its damaged {node.sectors.bad_name}"
             elif (too_long := why_too_long(node)):
                 return too_long
         return self._what_is_missing_of(membership)
