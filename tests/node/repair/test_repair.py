@@ -10,7 +10,14 @@ from raftnet.storage.healing import open_store
 from raftnet.storage.pagetable import SUSPECT_NAME
 from raftnet.storage.snapshot import SnapshotFile
 from raftnet.wire import commands, requests, snapshots
-from raftnet.wire.bodies import Wanted, decode_bodies_reply, encode_bodies
+from raftnet.wire.bodies import (
+    Bodies,
+    Wanted,
+    decode_bodies,
+    decode_bodies_reply,
+    encode_bodies,
+    encode_bodies_reply,
+)
 from raftnet.wire.frames import Kind
 from tests.node.repair.damagedpages import DamageCase
 from tests.node.snapshots.test_backlog import BODIES, BODY_BYTES
@@ -204,6 +211,21 @@ class TestNoCopy(DamageCase):
         self.write_log(100)
         self.assertTrue(node.state.is_stalled)
         self.assertLess(node.state.raft.log.memory_bytes, 5_000)
+
+
+class TestFetcher(DamageCase):
+    def test_a_late_reply_to_an_earlier_request_is_ignored(self):
+        node, other, _ = self.prepare()
+        asking, address = node.replica.repair.fetcher, other.begin.address
+        steps = asking.bodies([address], [Wanted(b"q", 1, 0, 4)])
+        next(steps)
+        _, _, request = node.ports.frames[-1]
+        tag, _, _ = decode_bodies(request)
+        for reply in (Bodies(tag - 1, 1, False, [b"late"]), Bodies(tag, 1, False, [b"good"])):
+            asking.answered(address, Kind.BODIES_REPLY, encode_bodies_reply(reply))
+        with self.assertRaises(StopIteration) as ended:
+            next(steps)
+        self.assertEqual(ended.exception.value[address].bodies, [b"good"])
 
 
 if __name__ == "__main__":
