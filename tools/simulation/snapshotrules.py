@@ -47,10 +47,11 @@ class SnapshotRules:
 
     def check_cut(self, node, compaction: Compaction) -> None:
         """A node's log is to be cut: not while a follower installs, or it would need the next
-        snapshot at once; but a log that has grown too long waits for nobody."""
+        snapshot at once; but a log that is damaged or has grown too long waits for nobody."""
         replica = node.replica
         raft = replica.state.raft
         if (compaction.base_index > raft.log.base_index and installing_to(raft)
+                and not replica.state.store.is_log_damaged
                 and replica.state.store.log_bytes < node.config.snapshot.held_log_bytes_max):
             raise InvariantError(f"log compaction waits for snapshot transfers: {node.address} "
                                  f"compacted its log up to entry {compaction.base_index}")
