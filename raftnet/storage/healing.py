@@ -39,9 +39,9 @@ def open_store(disk, contacts: list[str], own_address: str, make_node_id: Callab
         return Store.open(disk, make_node_id, report, memory_bytes)
     except ReadError as error:
         problem = (f"{error}; check the disk and start the node again, because a read error may "
-                   "pass. If it persists,")
+                   "pass. If it persists, the file is damaged;")
         contacts = _contacts(disk, contacts, own_address, problem)
-        raise StorageError(f"{problem} and the other members have a quorum, start with a new data "
+        raise StorageError(f"{problem} if the other members have a quorum, start with a new data "
                            f"directory and --join {contacts[0]}. {_last_resort(disk)}") from error
     if refuse and store.damaged_pages:
         store.close()
