@@ -36,6 +36,9 @@ SLOW_FOR_S = 5.0                # after that, all is written beside the loop for
 _SIGNALS_S = 0.5                # a signal that comes just before a wait does not end it: wait anew
 _WATCH_S = 0.05                 # between two looks whether the loop waits for the disk
 _TRUSTED_S = 0.1                # so long a look at the names of the files counts
+# A job that takes so long postpones the floor by a second. On such a disk, two more syncs would
+# make the next job overdue, and the leader would step down.
+_FLOOR_YIELDS_S = 0.5
 _USUAL_SHARE = 0.1              # of the newest job in the usual time
 LOST = -1                       # of `write`
 _LOOK, _WATCH = object(), object()      # among the jobs
@@ -60,7 +63,7 @@ class DiskWorker:
         self._presence = presence       # None: of files that nobody else can reach
         self._looking = False           # `look` was called, and the thread has not begun to
         self._named_s = 0.0             # the names count as right until then
-        self._floor_second = 0          # of the monotonic clock, when the floor was last raised
+        self._floor_second = 0          # of the monotonic clock: the floor waits for a later one
         self._wake = wake
         self._jobs: queue.SimpleQueue = queue.SimpleQueue()     # for the other thread
         # How many of these, looks too; who runs the loop counts what is given. `_owed`: begun.
@@ -144,6 +147,8 @@ class DiskWorker:
         syncs.total += took_s
         if took_s > QUICK_S:
             syncs.note_slow(took_s)
+            if took_s >= _FLOOR_YIELDS_S:
+                self._floor_second = int(now_s) + 1
         if took_s >= STUCK_S or self._usual_s > USUAL_S_MAX:
             self._beside_until_s = now_s + SLOW_FOR_S
 
@@ -266,7 +271,7 @@ class DiskWorker:
 
     def _raise_floor(self) -> None:
         second = int(time.monotonic())
-        if second != self._floor_second:
+        if second > self._floor_second:
             self._floor_second = second
             self._store.raise_floor()
 

@@ -54,6 +54,17 @@ class FloorTest(unittest.TestCase):
             counts.append(syncs.call_count)
         self.assertEqual(counts, [2, 0, 2, 0])
 
+    def test_it_waits_for_a_pause_on_a_very_slow_disk(self):
+        clock = self.enterContext(mock.patch.object(worker, "time")).monotonic
+        disk_worker = worker.DiskWorker(self.store, lambda: None)
+        self.addCleanup(disk_worker.stop, LIMIT_S)
+        disk_worker._note_time(took_s=1.0, now_s=5.5)
+        meta, _, _ = self.store.files
+        for now_s, floor in ((6.4, (1, 1)), (7.0, (3, 9))):
+            clock.return_value = now_s
+            disk_worker._raise_floor()
+            self.assertEqual(meta.floor, floor)
+
 
 class PowerLossTest(unittest.TestCase):
     def test_1000_power_losses_among_truncations_raise_no_alarm(self):
