@@ -111,6 +111,13 @@ class RunningTest(SnapshotCase):
                 self.spoil(name, text)
                 self.assert_repaired()
 
+    def test_an_empty_log_is_replaced_too(self):
+        self.start(1, tail_bytes=0, check_ms=1_000)
+        self.read_snapshot(self.nodes, self.node)
+        self.wait(2_000)
+        self.spoil("log", b"LOG")
+        self.assert_repaired()
+
     def test_an_uncommitted_entry_is_written_again(self):
         self.start(3)
         for node in self.others:

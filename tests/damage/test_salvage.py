@@ -6,7 +6,9 @@ from raftnet.errors import DamagedError
 from raftnet.raft.types import Job
 from raftnet.storage.records import HEADER_BYTES, encode_header
 from raftnet.storage.salvage import salvage
+from raftnet.storage.snapshot import write_snapshot
 from tests.storage.building import (
+    MEMBERSHIP,
     NODE_ID,
     compact_job,
     copy_files,
@@ -109,6 +111,14 @@ class SalvageTest(unittest.TestCase):
             saved = salvage(self.disk)
             self.assertEqual((saved.log.last_index, bool(saved.loss)),
                              (last_index, last_index < 12))
+
+    def test_a_snapshot_is_not_joined_to_the_log_of_another_history(self):
+        self.append(entries(13, 14, term=3))
+        make_snapshot(self.disk, "snapshot", 12, term=2)
+        self.assert_saves([], True)
+        self.assertEqual(salvage(self.disk).log.last_index, 12)
+        write_snapshot(self.disk, "snapshot", 6, 1, 1, MEMBERSHIP, 0, bytes(16), [b"other cluster"])
+        self.assertIsNone(salvage(self.disk).snapshot)
 
     def test_an_interrupted_installation_is_no_loss(self):
         make_snapshot(self.disk, "snapshot", 20)
