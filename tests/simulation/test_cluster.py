@@ -135,7 +135,8 @@ class ClusterTest(unittest.TestCase):
         """Twice here, where the hash seed is a random one, and by other interpreters."""
         courses = []
         for _ in range(2):
-            cluster = SimulatedCluster(18, 3, clients=2, workers=1, with_jobs=True)
+            cluster = SimulatedCluster(18, 3, clients=2, workers=1, with_jobs=True,
+                                       with_bad_sectors=True)
             cluster.run(3_000)
             courses.append(f"{cluster.scheduler.happened} events, {cluster.trace.hash:08x}")
         for hash_seed in ("0", "4242"):
