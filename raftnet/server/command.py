@@ -399,10 +399,13 @@ def _open(disk: Disk, address: str, arguments: argparse.Namespace, config: Confi
     def warn(text: str) -> None:
         actions.say("restore", "%s", text, level=WARNING)
 
+    def warn_of_damage(text: str) -> None:
+        actions.say("storage", "%s", text, level=WARNING)
+
     def open_files() -> Store:
         return open_store(disk, [arguments.join or "", *(arguments.cluster or [])], address,
                           make_node_id, report, config.raft.log_memory_bytes_max,
-                          arguments.no_healing)
+                          arguments.no_healing, warn_of_damage)
 
     if arguments.restore:
         restore(disk, arguments.restore, address, make_node_id, config, report, warn,

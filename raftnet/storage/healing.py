@@ -23,11 +23,13 @@ from raftnet.storage.store import Report, Store
 
 
 def open_store(disk, contacts: list[str], own_address: str, make_node_id: Callable[[], int],
-               report: Report, memory_bytes: int, refuse: bool = False) -> Store:
+               report: Report, memory_bytes: int, refuse: bool = False,
+               warn: Report | None = None) -> Store:
     """Store.open; where files are damaged, they are set aside and the node heals from the others.
 
     `contacts`: where else members may be, as the command line says. `refuse`: do not start where
     files are damaged, instead of setting them aside and rejoining as a new node.
+    Damage is reported to `warn`, or else to `report`.
     Raises as Store.open: StorageError with what to do, where nobody else is known or `refuse`.
     """
     try:
@@ -35,7 +37,7 @@ def open_store(disk, contacts: list[str], own_address: str, make_node_id: Callab
     except DamagedError as error:
         if isinstance(error, CorruptFileError) and error.path == disk.path(HEALING_NAME):
             raise               # where it belongs is what cannot be read
-        _set_aside(disk, error, contacts, own_address, report, refuse)
+        _set_aside(disk, error, contacts, own_address, warn or report, refuse)
         return Store.open(disk, make_node_id, report, memory_bytes)
     except ReadError as error:
         problem = (f"{error}; check the disk and start the node again, because a read error may "

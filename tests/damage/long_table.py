@@ -182,6 +182,7 @@ class TableCase(unittest.TestCase):
     def start_damaged(self, node, sets_aside):
         """Return the line with the node's advice."""
         before = contents(directory_of(node))
+        node.arguments = [*node.arguments, "--log-level", "warning"]
         node.start()
         if sets_aside:
             self.assertNotIn(node.wait_ready(LIMIT_S).node_id, self.node_ids)
