@@ -25,7 +25,7 @@ from raftnet.client.values.checks import queue_name
 from raftnet.client.values.times import Time
 from raftnet.client.workers.application import Application
 from raftnet.client.workers.attempts import DEFAULT_POLICY, Policy
-from raftnet.tasks import builtin, discovery, sending, surroundings
+from raftnet.tasks import discovery, sending
 from raftnet.tasks.calls import (
     TIME_LIMIT,
     Call,
@@ -35,14 +35,15 @@ from raftnet.tasks.calls import (
     read_body,
 )
 from raftnet.tasks.connection import Connection
-from raftnet.tasks.deployment import Deployment, Rule
+from raftnet.tasks.delivery.deployment import Deployment, Rule
 from raftnet.tasks.headers import Source
-from raftnet.tasks.hooks import Hook
 from raftnet.tasks.job import TaskJob, apps
 from raftnet.tasks.policies import PolicyOptions, policy_of
-from raftnet.tasks.run import Definition, Run, active, is_async
+from raftnet.tasks.running import builtin, surroundings
+from raftnet.tasks.running.hooks import Hook
+from raftnet.tasks.running.run import Definition, Run, active, is_async
 from raftnet.tasks.runningjob import RunningJob
-from raftnet.tasks.signatures import Signature
+from raftnet.tasks.serialization.signatures import Signature
 from raftnet.tasks.task import AsyncTask, BaseTask, Task, checked
 
 if TYPE_CHECKING:
@@ -54,7 +55,7 @@ Result = TypeVar("Result")
 _KEEP_S = 3600
 # Slow to load, and a program that only enqueues does not need them.
 _FOR_ASYNCIO = ("raftnet.client.workers.asyncoutages", "raftnet.client.workers.loops",
-                "raftnet.tasks.loops")
+                "raftnet.tasks.workflows.aio.loops")
 _LIMIT_S_MAX = 1e9
 
 

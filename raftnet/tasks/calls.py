@@ -11,11 +11,12 @@ from typing import Any, Generic, Self, TypedDict, TypeVar
 from raftnet.client import ErrorCode, RefusedError, Reject
 from raftnet.client.values.options import Tag
 from raftnet.client.values.times import Time
-from raftnet.tasks import headers, notes, tracing
-from raftnet.tasks.forms import loads, parse_float
+from raftnet.tasks import headers, tracing
 from raftnet.tasks.headers import Headers
-from raftnet.tasks.notes import Note
-from raftnet.tasks.signatures import Signature
+from raftnet.tasks.serialization import notes
+from raftnet.tasks.serialization.notes import Note
+from raftnet.tasks.serialization.scalars import loads, parse_float
+from raftnet.tasks.serialization.signatures import Signature
 
 Result_co = TypeVar("Result_co", covariant=True)
 Operation = dict[str, Any]      # of Client.execute

@@ -1,4 +1,4 @@
-"""Connection: the clients and the clock of an app. testing.py replaces all of them."""
+"""Connection: the clients and the clock of an app. TestCluster replaces all of them."""
 
 import atexit
 import functools

@@ -17,12 +17,11 @@ from raftnet.client.values.endings import reason_of
 from raftnet.client.workers.attempts import NO_SUCH_TASK, Policy
 from raftnet.client.workers.loops import in_thread
 from raftnet.errors import MalformedError, RefusedError
-from raftnet.tasks import builtin, sending, values
+from raftnet.tasks import sending
 from raftnet.tasks.app import App
 from raftnet.tasks.calls import Call, read_body
-from raftnet.tasks.checkpoints import DELAY_MAX_S
 from raftnet.tasks.connection import Connection
-from raftnet.tasks.deployment import Deployment
+from raftnet.tasks.delivery.deployment import Deployment
 from raftnet.tasks.integrations import databases, projects
 from raftnet.tasks.integrations.delivery import Delivery
 from raftnet.tasks.integrations.djangoapi import (
@@ -42,6 +41,9 @@ from raftnet.tasks.integrations.records import (
     result_of,
 )
 from raftnet.tasks.policies import PolicyOptions, limit_of, policy_of
+from raftnet.tasks.running import builtin
+from raftnet.tasks.serialization import values
+from raftnet.tasks.workflows.checkpoints import DELAY_MAX_S
 
 _DEFAULTS: dict[str, Any] = {"KEEP": "1d", "MODULES": (), "ON_COMMIT": False} | dict.fromkeys(
     ["TIMEOUT", *map(str.upper, PolicyOptions.__annotations__)])

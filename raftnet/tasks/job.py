@@ -7,12 +7,13 @@ from typing import TYPE_CHECKING, Any, Generic, Never, Protocol, TypeVar
 
 from raftnet.client import Client, Job, JobProgress
 from raftnet.client.values.times import Time
-from raftnet.tasks import events, values
 from raftnet.tasks.connection import Connection
-from raftnet.tasks.forms import parse_float
 from raftnet.tasks.headers import Source
-from raftnet.tasks.run import active
-from raftnet.tasks.signatures import Signature
+from raftnet.tasks.running.run import active
+from raftnet.tasks.serialization import values
+from raftnet.tasks.serialization.scalars import parse_float
+from raftnet.tasks.serialization.signatures import Signature
+from raftnet.tasks.workflows import events
 
 Result_co = TypeVar("Result_co", covariant=True)
 

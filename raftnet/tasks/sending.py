@@ -7,12 +7,13 @@ from typing import Any
 
 from raftnet.client import Client
 from raftnet.client.workers import outages
-from raftnet.tasks import headers, tracing, unique
+from raftnet.tasks import headers, tracing
 from raftnet.tasks.calls import Call, merged
 from raftnet.tasks.connection import Connection
-from raftnet.tasks.holding import Held
+from raftnet.tasks.delivery import unique
+from raftnet.tasks.delivery.oncommit import Held
 from raftnet.tasks.job import Connected
-from raftnet.tasks.run import active
+from raftnet.tasks.running.run import active
 
 
 def with_headers(calls: list[Call[Any]], source: headers.Source | None) -> list[Call[Any]]:

@@ -10,14 +10,16 @@ from raftnet.client import RefusedError
 from raftnet.client.values.storedsteps import VALUE_BYTES_MAX, Entries
 from raftnet.client.workers import reporting
 from raftnet.client.workers.interrupting import interruptibly
-from raftnet.tasks import headers, notes, parts, values
+from raftnet.tasks import headers
 from raftnet.tasks.calls import CALLS_LIMIT, Call, UniqueError, dumps, listed
-from raftnet.tasks.checkpoints import Leaving, TaskError
-from raftnet.tasks.fitting import HANDLES, show
-from raftnet.tasks.progress import TIME, Step, enclosing
-from raftnet.tasks.run import UNCOMMITTED, Run, active
+from raftnet.tasks.running.run import UNCOMMITTED, Run, active
 from raftnet.tasks.runningjob import RunningJob
-from raftnet.tasks.signatures import result_annotation
+from raftnet.tasks.serialization import notes, values
+from raftnet.tasks.serialization.roundtrip import HANDLES, show
+from raftnet.tasks.serialization.signatures import result_annotation
+from raftnet.tasks.workflows import parts
+from raftnet.tasks.workflows.checkpoints import Leaving, TaskError
+from raftnet.tasks.workflows.runstate import TIME, Step, enclosing
 
 Parameters = ParamSpec("Parameters")
 Result = TypeVar("Result")

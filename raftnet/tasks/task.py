@@ -14,7 +14,7 @@ from raftnet.tasks import headers, sending
 from raftnet.tasks.calls import Call, Options
 from raftnet.tasks.job import Connected, TaskJob, missing_attribute
 from raftnet.tasks.policies import limit_of
-from raftnet.tasks.signatures import Signature
+from raftnet.tasks.serialization.signatures import Signature
 
 Parameters = ParamSpec("Parameters")
 Result = TypeVar("Result")

@@ -10,12 +10,13 @@ from raftnet.client import JobError, MalformedError
 from raftnet.client.core.logs import warn
 from raftnet.client.values.storedsteps import expanded
 from raftnet.client.values.times import FORMS, Time, to_seconds
-from raftnet.tasks import children, forms, matching, values
 from raftnet.tasks.calls import Call
-from raftnet.tasks.checkpoints import Leaving, TaskError
-from raftnet.tasks.progress import Pending, enclosing, is_due
-from raftnet.tasks.run import Run
+from raftnet.tasks.running.run import Run
+from raftnet.tasks.serialization import scalars, values
 from raftnet.tasks.steps import checked_calls, running
+from raftnet.tasks.workflows import children, matching
+from raftnet.tasks.workflows.checkpoints import Leaving, TaskError
+from raftnet.tasks.workflows.runstate import Pending, enclosing, is_due
 
 Result = TypeVar("Result")
 Timeout = Time | datetime | None
@@ -159,7 +160,7 @@ def _gather(run: Run, key: str, calls: list[Call[Any]], errors: bool,
     results = []
     for place in places or range(len(tasks)):
         task, text = tasks[place], entry.get("texts", {}).get(str(place))
-        data = forms.loads(text) if text else entry["results"][place]
+        data = scalars.loads(text) if text else entry["results"][place]
         if failure := entry["failed"].get(str(place)):
             results.append(JobError(f"{task} failed: {failure[1] or failure[0]}", *failure))
         elif signature := signatures.get(task):

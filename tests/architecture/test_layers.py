@@ -67,6 +67,14 @@ _RULES = {"raftnet.client.core", "raftnet.client.values"} | _BELOW_CLIENT
 _CALLS = {"raftnet.client.calls"} | _RULES
 _BLOCKING = {"raftnet.client.blocking", "raftnet.client.base"} | _CALLS
 _CLIENT = {"raftnet.client", "raftnet.storage.syncing"} | _BELOW_CLIENT
+# The layers of raftnet.tasks, from the bottom up. Its public classes and testing/ may import all.
+_SERIALIZATION = {"raftnet.tasks.serialization"} | _CLIENT
+_TASK_BASICS = {f"raftnet.tasks.{name}" for name in (
+    "calls", "connection", "headers", "policies", "runningjob", "tracing")}
+_BELOW_WORKFLOWS = _TASK_BASICS | _SERIALIZATION
+_WORKFLOWS = {"raftnet.tasks.workflows"} | _BELOW_WORKFLOWS
+_DELIVERY = {"raftnet.tasks.delivery"} | _WORKFLOWS
+_RUNNING = {"raftnet.tasks.running", "raftnet.tasks.integrations"} | _DELIVERY
 _REPORT = {"raftnet.report"} | _CLIENT
 _API = {f"raftnet.web.{name}" for name in (
     "api", "http", "idempotency", "metrics", "service", "streams")} | _REPORT
@@ -128,7 +136,15 @@ FLOORS = {
     "raftnet.client.workers.core": {"raftnet.client.workers.core",
                                     "raftnet.client.workers.attempts"} | _CALLS,
     "raftnet.tasks": {"raftnet.tasks"} | _CLIENT,
-    "raftnet.tasks.memory": _CLIENT | _MACHINE,
+    **{module: _BELOW_WORKFLOWS for module in _TASK_BASICS},
+    "raftnet.tasks.tracing": {"raftnet.tasks.integrations.spans"} | _BELOW_WORKFLOWS,
+    "raftnet.tasks.serialization": _SERIALIZATION,
+    "raftnet.tasks.workflows": _WORKFLOWS,
+    "raftnet.tasks.workflows.aio": _WORKFLOWS,
+    "raftnet.tasks.delivery": _DELIVERY,
+    "raftnet.tasks.running": _RUNNING,
+    "raftnet.tasks.integrations": {"raftnet.tasks.checkpoints"} | _RUNNING,
+    "raftnet.tasks.testing.memory": _CLIENT | _MACHINE,
     "raftnet.report": _REPORT,
     "raftnet.cli": {"raftnet.cli"} | _REPORT,
     "raftnet.cli.supervision": {"raftnet.cli.supervision", "raftnet.server.childprocess"} | _CLIENT,
@@ -150,6 +166,9 @@ FLOORS = {
     "tools": {"raftnet", "tools"},
     "tests": {"raftnet", "tools", "tests"},
 }
+# A part does not import this folder, although the folder lies inside the part.
+ABOVE_THEIR_PART = {"raftnet.wire": "raftnet.wire.text",
+                    "raftnet.tasks.workflows": "raftnet.tasks.workflows.aio"}
 # The only modules that import more than the standard library; a package stands for its modules.
 _DJANGO = {"django", "django_tasks"}
 THIRD_PARTY = {"raftnet.tasks.django": _DJANGO | {"asgiref"},
@@ -257,8 +276,8 @@ def import_faults(module: str, nodes: list[ast.AST]) -> list[str]:
             continue
         allowed = FLOORS[part]
         whole = part in ("tests", "tools")      # they may look into everything below
-        is_text_in_format = part == "raftnet.wire" and name.startswith("raftnet.wire.text")
-        if is_text_in_format or not any(
+        is_above = part in ABOVE_THEIR_PART and name.startswith(ABOVE_THEIR_PART[part])
+        if is_above or not any(
                 name == each or (each != "raftnet" or whole) and name.startswith(each + ".")
                 for each in allowed):
             faults.append(f"{where}: {part} must not import that")
@@ -398,7 +417,7 @@ class TestLayers(unittest.TestCase):
         self.assert_none([fault for module, tree in self.trees.items()
                           if module.startswith(CLIENT_USERS)
                           for fault in private_faults(module, tree, private - (     # of TaskGroup
-                              {"_tasks"} if module == "raftnet.tasks.introspection" else set()))])
+                              {"_tasks"} if module.endswith(".aio.introspection") else set()))])
         for text in ("client._perform(x)", "self._client._nodes.awaited = None", "f(queue._name)",
                      "getattr(client, '_pool')", "from raftnet.client.client import _perform"):
             with self.subTest(text):
@@ -485,6 +504,13 @@ class TestLayers(unittest.TestCase):
                 ("raftnet.server.auth.securelistener", "import raftnet.server.server"),
                 ("raftnet.web.api.call", "import raftnet.web.page.stream"),
                 ("raftnet.web.auth.callers", "import raftnet.web.sqs.dispatcher"),
+                ("raftnet.tasks.serialization.values", "import raftnet.tasks.calls"),
+                ("raftnet.tasks.calls", "import raftnet.tasks.workflows.checkpoints"),
+                ("raftnet.tasks.workflows.events", "import raftnet.tasks.workflows.aio.loops"),
+                ("raftnet.tasks.workflows.aio.loops", "import raftnet.tasks.delivery.unique"),
+                ("raftnet.tasks.delivery.unique", "import raftnet.tasks.running.run"),
+                ("raftnet.tasks.running.run", "import raftnet.tasks.app"),
+                ("raftnet.tasks.integrations.sentry", "import raftnet.tasks.testing"),
                 ("raftnet.wire.frames", "import numpy"),
                 ("raftnet.tasks.app", "import django"),
                 ("tools.bench", "import yaml"),

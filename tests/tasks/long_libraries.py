@@ -10,7 +10,7 @@ from django.utils.datastructures import MultiValueDict
 from django.utils.functional import lazystr
 from django.utils.safestring import SafeString
 
-from raftnet.tasks.values import encode
+from raftnet.tasks.serialization.values import encode
 from tests.tasks.randomvalues import WHAT, described, journey
 
 Size, Rank = TextChoices("Size", "SMALL"), IntegerChoices("Rank", "FIRST")

@@ -33,10 +33,10 @@ from pydantic import (
 from pydantic.dataclasses import dataclass
 
 from raftnet.tasks import gather, receive, then
-from raftnet.tasks.forms import loads
-from raftnet.tasks.integrations import models
-from raftnet.tasks.signatures import result_annotation
-from raftnet.tasks.values import READING_STORED, decode, encode
+from raftnet.tasks.serialization import models
+from raftnet.tasks.serialization.scalars import loads
+from raftnet.tasks.serialization.signatures import result_annotation
+from raftnet.tasks.serialization.values import READING_STORED, decode, encode
 from tests.tasks.randomvalues import (
     BERLIN,
     HASHABLE,

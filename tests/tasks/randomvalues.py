@@ -15,8 +15,8 @@ from typing import Annotated, Any, Literal, NamedTuple, NewType, NotRequired, Ty
 from uuid import UUID
 
 from raftnet.tasks import App, receive, sleep, step
-from raftnet.tasks.forms import loads
-from raftnet.tasks.values import decode, encode
+from raftnet.tasks.serialization.scalars import loads
+from raftnet.tasks.serialization.values import decode, encode
 
 WHAT = "the argument 'x' of f"
 ID = UUID("12345678-1234-5678-1234-567812345678")

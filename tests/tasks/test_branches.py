@@ -8,16 +8,8 @@ import itertools
 import threading
 from unittest import mock
 
-from raftnet.tasks import (
-    areceive,
-    asleep,
-    astep,
-    branches,
-    current,
-    introspection,
-    sleep,
-    step,
-)
+from raftnet.tasks import areceive, asleep, astep, current, sleep, step
+from raftnet.tasks.workflows.aio import branches, introspection
 from tests.tasks.generated import virtualloop
 from tests.tasks.test_app import AppCase
 

@@ -13,13 +13,13 @@ from raftnet.tasks import (
     agather,
     asleep,
     astep,
-    checkpoints,
     current,
     gather,
     sleep,
     step,
     then,
 )
+from raftnet.tasks.workflows import checkpoints
 from tests.tasks.test_app import AppCase
 
 FULL = RefusedError(ErrorCode.FULL, "no memory")
@@ -107,7 +107,7 @@ class CrashTest(FaultCase):
                 self.seen.append("killed")
                 raise Killed
 
-        with (mock.patch("raftnet.tasks.children.OPERATIONS_MAX", 2),
+        with (mock.patch("raftnet.tasks.workflows.children.OPERATIONS_MAX", 2),
               mock.patch.object(checkpoints, "OPERATIONS_MAX", 2)):
             with self.before_requests(kill), self.assertRaises(Killed):
                 self.cluster.run()

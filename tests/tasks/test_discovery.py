@@ -27,7 +27,7 @@ class DiscoveryTest(ProjectCase):
             self.write(f"{path}.py", text)
         self.assertEqual(self.python("main.py").stdout.split(), [
             "shop.jobs.mail.send", "shop.jobs.mail", "True", "main.<lambda>",
-            "raftnet.tasks.integrations.models"])
+            "raftnet.tasks.serialization.models"])
         job = self.client.queue("shop").submit(json={"task": "shop.jobs.deep.sms.send"})
         pool = *WORK, "shop:app", "--burst", "--processes", "1"
         self.python(*pool)

@@ -14,8 +14,8 @@ from typing import Any, Literal
 from unittest import mock
 
 from raftnet.tasks import App, JobError, gather, receive, sleep, step
-from raftnet.tasks.forms import loads
-from raftnet.tasks.values import READING_STORED, decode
+from raftnet.tasks.serialization.scalars import loads
+from raftnet.tasks.serialization.values import READING_STORED, decode
 from tests.tasks.randomvalues import ID, WHAT, Color, Level, Options, Point, described
 from tests.tasks.test_app import AppCase
 

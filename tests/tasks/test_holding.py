@@ -3,14 +3,14 @@
 from unittest import mock
 
 from raftnet.client import NoAnswerError, RaftnetError
-from raftnet.tasks import holding
+from raftnet.tasks.delivery import oncommit
 from tests.tasks.test_app import AppCase
 from tools.processes import wait_until
 
 
 class HoldingTest(AppCase):
     def hold(self, *values, **options):
-        return holding.Held(self.cluster, list(map(self.note.using(**options).bind, values)))
+        return oncommit.Held(self.cluster, list(map(self.note.using(**options).bind, values)))
 
     def test_only_committed_calls_run_and_nothing_stays(self):
         self.hold("rolled back", group="a")
@@ -51,7 +51,7 @@ class HoldingTest(AppCase):
         self.assertEqual(self.seen, ["promoted", "other"])
 
     def test_an_outage_at_the_commit_loses_nothing(self):
-        self.enterContext(mock.patch.object(holding, "_PAUSE_S", 0.01))
+        self.enterContext(mock.patch.object(oncommit, "_PAUSE_S", 0.01))
         both = self.hold(1), self.hold(2)
         with (mock.patch.object(self.client, "execute", side_effect=NoAnswerError("down", False)),
               self.assertLogs("raftnet", "ERROR")):
@@ -62,7 +62,7 @@ class HoldingTest(AppCase):
         self.assertEqual(self.seen, [1, 2])
 
     def test_a_single_commit_in_an_outage_is_repeated(self):
-        self.enterContext(mock.patch.object(holding, "_PAUSE_S", 0.01))
+        self.enterContext(mock.patch.object(oncommit, "_PAUSE_S", 0.01))
         held = self.hold(1)
         with (mock.patch.object(self.client, "execute", side_effect=NoAnswerError("down", False)),
               self.assertLogs("raftnet", "ERROR")):

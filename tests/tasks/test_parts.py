@@ -4,7 +4,8 @@ import itertools
 from unittest import mock
 
 from raftnet.client.calls.workflows import remove_leftovers
-from raftnet.tasks import Reject, TaskError, gather, parts, receive, sleep, step
+from raftnet.tasks import Reject, TaskError, gather, receive, sleep, step
+from raftnet.tasks.workflows import parts
 from tests.tasks.test_checkpoints import FaultCase
 
 

@@ -4,7 +4,8 @@ import dataclasses
 from unittest import mock
 
 from raftnet.client import MalformedError
-from raftnet.tasks import App, current, sleep, ticks
+from raftnet.tasks import App, current, sleep
+from raftnet.tasks.delivery import skipmissed
 from tests.tasks.test_app import AppCase
 
 
@@ -60,7 +61,8 @@ class SkipMissedTest(AppCase):
     """The test mode has no leader, so `tick` does its work. long_failures.py has a real one."""
 
     def schedule(self, function, skip_missed=True):
-        self.stored = self.enterContext(mock.patch.object(ticks, "stored_schedule")).return_value
+        patch = mock.patch.object(skipmissed, "stored_schedule")
+        self.stored = self.enterContext(patch).return_value
         self.app.set_schedule("a", self.app.task(function, name="tick").bind(), every=1,
                               skip_missed=skip_missed)
 
@@ -78,7 +80,7 @@ class SkipMissedTest(AppCase):
     def test_the_missed_ticks_of_a_removed_schedule_are_skipped(self):
         self.schedule(lambda: self.seen.append(current().tick))
         self.tick(*range(1, 31))
-        ticks.stored_schedule.return_value = None
+        skipmissed.stored_schedule.return_value = None
         self.cluster.run()
         self.assertEqual((self.seen, self.leftovers()), ([30], []))
 

@@ -12,7 +12,7 @@ from decimal import Decimal
 from typing import TYPE_CHECKING, Any, Self
 from uuid import UUID, uuid4
 
-from raftnet.tasks.signatures import Signature, result_annotation
+from raftnet.tasks.serialization.signatures import Signature, result_annotation
 
 if TYPE_CHECKING:
     from fractions import Fraction

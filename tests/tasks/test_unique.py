@@ -4,7 +4,8 @@ import asyncio
 import itertools
 from unittest import mock
 
-from raftnet.tasks import TaskError, gather, sleep, then, unique
+from raftnet.tasks import TaskError, gather, sleep, then
+from raftnet.tasks.delivery import unique
 from tests.tasks.test_app import AppCase
 
 

@@ -19,8 +19,8 @@ from typing import Any, Literal, TypedDict
 from uuid import UUID, uuid4
 
 from raftnet.tasks import App, step
-from raftnet.tasks.fitting import DEPTH_MAX
-from raftnet.tasks.values import SCALARS, decode, encode
+from raftnet.tasks.serialization.roundtrip import DEPTH_MAX
+from raftnet.tasks.serialization.values import SCALARS, decode, encode
 from tests.tasks.randomvalues import (
     BERLIN,
     ID,

@@ -18,7 +18,6 @@ from raftnet.tasks import (
     agather,
     asleep,
     astep,
-    children,
     current,
     gather,
     receive,
@@ -26,6 +25,7 @@ from raftnet.tasks import (
     step,
     then,
 )
+from raftnet.tasks.workflows import children
 
 app = App("shop")
 app.configure(backoff="10ms", backoff_max="20ms", delivery_limit=4)

@@ -25,7 +25,7 @@ def remind():
     return app.client.queue("shop").inspect(1, state="all")[0]      # the cluster time
 """
 PRODUCER = f"""
-from raftnet.tasks.holding import Held
+from raftnet.tasks.delivery.oncommit import Held
 from shop import app, remind
 
 call = remind.using(delay={DELAY_S}).bind()

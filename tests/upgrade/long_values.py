@@ -12,8 +12,8 @@ from typing import NewType
 from unittest import mock
 
 import raftnet.tasks
-from raftnet.tasks.forms import loads
-from raftnet.tasks.values import READING_STORED, decode, encode
+from raftnet.tasks.serialization.scalars import loads
+from raftnet.tasks.serialization.values import READING_STORED, decode, encode
 from tests.tasks.long_pydantic import random_models
 from tests.tasks.randomvalues import LEAVES, WHAT, Lines, Model, described, random_type
 from tests.thorough import runs

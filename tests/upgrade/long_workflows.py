@@ -14,7 +14,7 @@ from pathlib import Path
 
 import raftnet.tasks
 from raftnet.client import Client
-from raftnet.tasks.holding import Held
+from raftnet.tasks.delivery.oncommit import Held
 from tests.tasks.generated import simulation
 from tests.tasks.generated.programs import FEATURES
 from tests.thorough import runs

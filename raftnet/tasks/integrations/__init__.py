@@ -1,2 +1,2 @@
-"""Code for Django, Sentry, OpenTelemetry and pydantic. No module here imports its package unless
+"""Code for Django, Sentry and OpenTelemetry. No module here imports its package unless
 the program has imported it first."""

@@ -13,6 +13,7 @@ from typing import Any
 from django.conf import settings
 from django.db import connections
 
+# Not from workflows/: a running worker of 0.2.0 must get its own class Leaving.
 from raftnet.tasks.checkpoints import Checkpoints, Leaving
 
 _WRITE = re.compile(

@@ -15,8 +15,6 @@ from raftnet.client.workers.attempts import is_clean_exit
 from raftnet.client.workers.interrupting import interruptibly
 from raftnet.errors import RefusedError
 from raftnet.tasks.calls import Operation, dumps
-from raftnet.tasks.checkpoints import DELAY_MAX_S, TaskError
-from raftnet.tasks.hints import signature_of
 from raftnet.tasks.integrations.djangoapi import (
     base,
     signals,
@@ -28,9 +26,11 @@ from raftnet.tasks.integrations.records import (
     plain,
     result_of,
 )
-from raftnet.tasks.run import Definition, Owner, Run
-from raftnet.tasks.signatures import UNTYPED
-from raftnet.tasks.wrappers import is_refused_call
+from raftnet.tasks.running.run import Definition, Owner, Run
+from raftnet.tasks.serialization.hints import signature_of
+from raftnet.tasks.serialization.signatures import UNTYPED
+from raftnet.tasks.serialization.wrappers import is_refused_call
+from raftnet.tasks.workflows.checkpoints import DELAY_MAX_S, TaskError
 
 _CALLERS = (*TASK_CALLERS, "django.tasks.", "django.utils.json.", "django_tasks.", "asgiref.",
             "concurrent.futures.")

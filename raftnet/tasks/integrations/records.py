@@ -12,8 +12,8 @@ from typing import Any
 
 from django.conf import settings
 
-from raftnet.tasks import values
 from raftnet.tasks.integrations.djangoapi import base, normalize_json
+from raftnet.tasks.serialization import values
 
 Status = base.TaskResultStatus
 Record = dict[str, Any]

@@ -3,12 +3,13 @@
 import math
 from unittest import mock
 
-from raftnet.tasks import introspection, matching, settling
-from raftnet.tasks.checkpoints import Checkpoints
-from raftnet.tasks.events import Inbox
-from raftnet.tasks.memory import MemoryClient
-from raftnet.tasks.parts import Writer
-from raftnet.tasks.replay import Replay
+from raftnet.tasks.testing.memory import MemoryClient
+from raftnet.tasks.workflows import matching, settling
+from raftnet.tasks.workflows.aio import introspection
+from raftnet.tasks.workflows.aio.replay import Replay
+from raftnet.tasks.workflows.checkpoints import Checkpoints
+from raftnet.tasks.workflows.events import Inbox
+from raftnet.tasks.workflows.parts import Writer
 
 _suspend, _execute, _plan = settling.suspend, MemoryClient.execute, Writer.plan
 

@@ -16,7 +16,7 @@ from unittest import mock
 import raftnet.tasks
 from raftnet.client import JobError, NoAnswerError, RaftnetError, Reject
 from raftnet.client.values.endings import ending_after
-from raftnet.tasks.memory import MemoryClient
+from raftnet.tasks.testing.memory import MemoryClient
 from tests.tasks.generated import programs, reference, verdict, virtualloop
 from tests.tasks.generated.durable import Tasks
 

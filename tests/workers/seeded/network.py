@@ -11,7 +11,7 @@ from raftnet.client.calls.steps import Command, follow, result_of
 from raftnet.client.workers.pool.combined import Combined
 from raftnet.errors import NoAnswerError
 from raftnet.raft.entry import encode_entry
-from raftnet.tasks.memory import MemoryClient
+from raftnet.tasks.testing.memory import MemoryClient
 from raftnet.wire import commands, requests
 from raftnet.wire.commands import Status
 

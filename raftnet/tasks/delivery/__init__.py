@@ -1,0 +1,2 @@
+"""Decides whether and when a call reaches its task: unique calls, calls that wait for a database
+commit, and schedules."""

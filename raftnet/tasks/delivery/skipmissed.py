@@ -1,0 +1,66 @@
+"""`skip_missed`: a worker acknowledges the outdated ticks of a schedule without running them.
+
+In a busy queue, every tick may be outdated when its turn comes. So the first skip stores the newest
+tick in the key `QUEUE/ticks/DIGEST`, and that tick runs even if further ones have followed it.
+"""
+
+import contextlib
+import logging
+from typing import Any
+
+from raftnet.client import LeasedMessage, RefusedError
+from raftnet.client.core.logs import NAME
+from raftnet.client.storedschedules import stored_schedule
+from raftnet.tasks.calls import dumps, read_body
+from raftnet.tasks.delivery.conditional import digest
+from raftnet.tasks.workflows.checkpoints import DAY_S, Checkpoints
+
+FIELD = "raftnet_skip_missed"       # the schedule's name
+_SUCCESSORS_MAX = 20                # to look at; other jobs may share the schedule's group
+
+
+def tick_of(body: dict[str, Any]) -> int | None:
+    """Return the planned Unix time of a message that a schedule has enqueued."""
+    text = str(body.get("tick"))
+    if text.isascii() and text.isdigit() and len(text) < 20:
+        return int(text)
+    return None
+
+
+def skip_if_outdated(store: Checkpoints, name: str, tick: int) -> None:
+    """A workflow that has stored something always continues."""
+    message, client = store.message, store.message.client
+    key = f"{message.queue}/ticks/{digest(dumps(name))}"
+    with store.guarded():
+        if (item := client.kv_get(key)) is not None:
+            newest = item.json()
+        elif schedule := stored_schedule(client, message.queue, name):
+            newest = schedule.last_s
+        else:       # it was removed, or its ticks come from another queue
+            if _has_successor(message, name, tick) and not store.entries:
+                _skip(store)
+            return
+        if tick >= newest or store.entries:
+            if item is not None:
+                store.request([{"delete": key}])
+            return
+        if item is None:
+            with contextlib.suppress(RefusedError):     # skipping must work with full memory
+                client.execute([{"put": key, "json": newest, "ttl": DAY_S}])
+        _skip(store)
+
+
+def _has_successor(message: LeasedMessage, name: str, tick: int) -> bool:
+    """Return whether a newer tick of the schedule is waiting in the message's group."""
+    queue = message.client.queue(message.queue)
+    for state in "behind", "ready":
+        for listed in queue.inspect(_SUCCESSORS_MAX, state=state, group=message.group)[1]:
+            body = read_body(listed.message) or {}
+            if body.get(FIELD) == name and (tick_of(body) or 0) > tick:
+                return True
+    return False
+
+
+def _skip(store: Checkpoints) -> None:
+    store.request([{"ack": store.message}])
+    logging.getLogger(NAME).info("skipped, because the schedule has a newer tick")

@@ -1,0 +1,58 @@
+"""The two cases in which a worker applies the queue's retry settings itself.
+
+The nodes count every failed delivery. But a job that a worker cannot start must use no attempt, and
+a workflow's count starts again with each stored step.
+"""
+
+import time
+
+from raftnet.client import LeasedMessage, RaftnetError
+from raftnet.client.calls.retrying import may_heal
+from raftnet.client.values.endings import FULL_DELAY_S, Ending, ending_after
+from raftnet.client.values.settings import Settings
+from raftnet.client.values.storedsteps import JobKeys
+from raftnet.client.values.unstarted import Unstarted
+from raftnet.tasks.workflows.checkpoints import DAY_S
+
+_DOUBLINGS_MAX = 63
+
+
+def ending_without_start(message: LeasedMessage, error: BaseException) -> Ending | None:
+    """Return how to settle a job that this worker cannot start, but another one may. It is released
+    with the queue's backoff, up to the delivery limit. None means that the usual rules apply."""
+    failure = ending_after(error, with_place=True)
+    if failure.verb != "nack":
+        return None
+    try:
+        return _count_unstarted(message, failure.reason)
+    except RaftnetError as problem:
+        if may_heal(problem):
+            return Ending("release", FULL_DELAY_S, failure.reason)
+        return None     # without a count, the job would never end
+
+
+def _count_unstarted(message: LeasedMessage, reason: str) -> Ending:
+    client = message.client
+    key = Unstarted.key_of(JobKeys(message.queue, message.id))
+    deliveries = Unstarted.of(client.kv_get(key)).deliveries + 1
+    settings = client.queue(message.queue).describe().settings
+    if 0 < settings["delivery_limit"] <= deliveries:
+        client.execute([{"delete": key}])
+        return Ending("reject", 0.0, reason)
+    delay_s = _backoff_s(settings, deliveries)
+    record = Unstarted(deliveries, reason, time.time() + delay_s)
+    client.execute([{"put": key, "json": record._asdict(), "ttl": delay_s + DAY_S}])
+    return Ending("release", delay_s, reason)
+
+
+def queue_backoff_s(message: LeasedMessage, failures: int) -> float | None:
+    """Return the queue's delay after so many failures, or None if it cannot be read."""
+    try:
+        return _backoff_s(message.client.queue(message.queue).describe().settings, failures)
+    except RaftnetError:
+        return None
+
+
+def _backoff_s(settings: Settings, failures: int) -> float:
+    doubled_s = settings["backoff"] * 2 ** min(failures - 1, _DOUBLINGS_MAX)
+    return min(doubled_s, settings["backoff_max"])

@@ -1,0 +1,5 @@
+"""The state that lets a job continue in a later run: its stored steps, children and events.
+
+The functions that a task calls are in ../steps.py and ../waits.py. docs/internals/workflows.md
+defines the stored entries.
+"""
