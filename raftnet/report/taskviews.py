@@ -17,13 +17,13 @@ from raftnet.client.values.poolfigures import (
     TaskFigures,
     failing,
 )
-from raftnet.client.values.storedsteps import JobKeys
 from raftnet.input.shellwords import queue_option
 from raftnet.report.clusterview import ClusterView, Finding
 from raftnet.report.jsonforms import Object
 from raftnet.report.kinds import FAILING
 from raftnet.report.queuefindings import counted, shown, shown_name
 from raftnet.report.statusview import duration
+from raftnet.wire.reservedkeys import JobKeys
 
 _NAMED_MAX = 5
 

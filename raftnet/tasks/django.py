@@ -44,6 +44,7 @@ from raftnet.tasks.policies import PolicyOptions, limit_of, policy_of
 from raftnet.tasks.running import builtin
 from raftnet.tasks.serialization import values
 from raftnet.tasks.workflows.checkpoints import DELAY_MAX_S
+from raftnet.wire.reservedkeys import JobKeys
 
 _DEFAULTS: dict[str, Any] = {"KEEP": "1d", "MODULES": (), "ON_COMMIT": False} | dict.fromkeys(
     ["TIMEOUT", *map(str.upper, PolicyOptions.__annotations__)])
@@ -112,7 +113,7 @@ class Backend(BaseTaskBackend):
             queue = (client := app.connection_for(self).client).queue(name)
             listed = queue.inspect(1, id=int(id))[1]
             state, data = queue.job(int(id)).outcome(0)
-            item = client.kv_get(f"{name}/django/{int(id)}")
+            item = client.kv_get(JobKeys(name, int(id)).django_record)
             body = read_body(listed[0].message) if listed else None
             if state == "unknown" or not (item or body):
                 raise LookupError("it has expired, or was cancelled before it started")

@@ -13,10 +13,12 @@ from typing import NamedTuple
 from raftnet.errors import MalformedError
 from raftnet.wire import fields, queuecommands
 from raftnet.wire.operations import Operation
+from raftnet.wire.reservedkeys import RESULT
 
 PENDING, DONE, FAILED = b"pending", b"done", b"failed"      # the first line of a job's key
 STATE_BYTES_MAX = len(FAILED) + 1       # a result is shorter than a value by this much
-JOB_QUEUE_BYTES_MAX = 229               # leaves room in a key for "/jobs/" and any id
+RESULT_FOLDER = RESULT.folder_bytes
+JOB_QUEUE_BYTES_MAX = 229               # leaves room in a key for RESULT_FOLDER and any id
 _U64 = struct.Struct(">Q")
 
 
@@ -70,7 +72,7 @@ def decode_ack_with(command: bytes) -> tuple[tuple[int, int], bytes, bool]:
 
 def job_key(queue: bytes, message_id: int) -> bytes:
     """Return the key that holds a job's state."""
-    return b"%b/jobs/%d" % (queue, message_id)
+    return b"%b%b%d" % (queue, RESULT_FOLDER, message_id)
 
 
 def encode_job_value(state: bytes, text: bytes) -> bytes:

@@ -5,8 +5,9 @@ from enum import IntEnum
 from typing import NamedTuple
 
 from raftnet.wire.fields import encode_text, take, take_text
+from raftnet.wire.reservedkeys import POOL_FIGURES
 
-POOL_FOLDER = b"/raftnet.pools/"        # between the queue and the id in the key of a pool
+POOL_FOLDER = POOL_FIGURES.folder_bytes     # between the queue and the id in the key of a pool
 POOL_KEPT_MS = 3_600_000
 POOLS, CONSUMERS, GROUPS = "pools", "consumers", "groups"       # tables
 GROUPS_MAX = 50

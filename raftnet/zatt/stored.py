@@ -18,10 +18,11 @@ from collections.abc import Iterable, Mapping
 
 from raftnet.config import WireConfig
 from raftnet.errors import MalformedError
+from raftnet.wire.reservedkeys import ZATT_PREFIX
 from raftnet.zatt import messagepack
 
 CLUSTER = "cluster"         # this key is not stored
-PREFIX = b"zatt/"
+PREFIX = ZATT_PREFIX
 KEY_BYTES_MAX = WireConfig().queue_name_bytes_max - len(PREFIX)
 VALUE_BYTES_MAX = WireConfig().message_bytes_max
 _OTHER = "="                # before a key that is no text, and once more before a text with it

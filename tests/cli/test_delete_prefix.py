@@ -9,6 +9,7 @@ from raftnet.cli.commands import keyprefix
 from raftnet.cli.output import Output
 from raftnet.client import Client, NoAnswerError
 from raftnet.tasks import App, gather, receive, step
+from tests.architecture.test_reserved_keys import examples_of_manual
 from tests.cli.commandlines import ROOT
 from tests.cli.terminals import Typed
 from tests.cli.test_jobs import JobsCase
@@ -55,6 +56,13 @@ class Command(JobsCase):
         self.assertIn("kept 5 keys", err)
         self.assertEqual(self.document("kv", "delete", "--prefix", "q", "--yes", "--force"),
                          {"deleted": 5, "kept": 0})
+
+    def test_each_reserved_key_of_a_pending_job_is_kept_as_the_manual_says(self):
+        kept = {key: word != "no" for key, word in examples_of_manual().items()}
+        self.put(*kept, value="pending")
+        self.run_words("kv", "delete", "--prefix", "q/", "--yes")
+        self.run_words("kv", "delete", "--prefix", "zatt/", "--yes")
+        self.assertEqual({key: key in self.client.kv for key in kept}, kept)
 
     def test_results_that_change_meanwhile_stay(self):
         self.put(*(f"q/jobs/{n}" for n in range(1, 5)), value="failed")

@@ -7,7 +7,7 @@ import unittest
 from raftnet.cli.display.joblines import job_fields, job_lines
 from raftnet.client.calls.jobdetails import STEPS_MAX, details, progress_of
 from raftnet.client.running import perform
-from raftnet.client.values.storedsteps import JobKeys
+from raftnet.wire.reservedkeys import JobKeys
 from tests.oncall import shop
 from tests.oncall.test_figures import damage
 

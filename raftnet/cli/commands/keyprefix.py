@@ -11,6 +11,7 @@ import re
 import sys
 from collections.abc import Iterator
 from itertools import islice, takewhile
+from typing import NamedTuple
 
 from raftnet.cli.exitstatus import DONE, NOTHING_THERE, REFUSED
 from raftnet.cli.output import Output
@@ -19,15 +20,35 @@ from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.storedsteps import Head, unread_results
 from raftnet.errors import MalformedError, NoAnswerError, StateRefusedError
 from raftnet.report.queuefindings import counted, shown_name
+from raftnet.wire import reservedkeys
 from raftnet.wire.commands import Status
 from raftnet.wire.jobs import JOB_QUEUE_BYTES_MAX, PENDING
+from raftnet.wire.reservedkeys import KeyFamily, Protection
 
 SLICE = 500     # keys in one transaction
-_RESULT = re.compile(rb"(.+)/(jobs|django|progress)/(\d+)", re.DOTALL)
-_OF_UNFINISHED = re.compile(
-    rb"/(?:steps|events|awaited|stop|stopped)/\d+(?:/|\Z)|/held/[0-9a-f]{20}\Z"
-    rb"|/(?:unique|ticks)/[\w-]{18}\Z")
-_Listed = tuple[bytes, int, bytes]
+_Listed = tuple[bytes, int, bytes]      # key, version and value
+
+
+class _Reserved(NamedTuple):
+    """The parts of a reserved key."""
+
+    family: KeyFamily
+    queue: bytes
+    name: bytes
+
+
+@functools.cache
+def _patterns(protection: Protection) -> list[tuple[KeyFamily, re.Pattern[bytes]]]:
+    return [(family, re.compile(family.pattern.encode()))
+            for family in reservedkeys.FAMILIES if family.protection is protection]
+
+
+def _parse(key: bytes, protection: Protection) -> _Reserved | None:
+    """Return the parts of the key, if it is a reserved key with this protection."""
+    for family, pattern in _patterns(protection):
+        if match := pattern.fullmatch(key):
+            return _Reserved(family, match["owner"], match["name"])
+    return None
 
 
 class Deletion:
@@ -44,8 +65,8 @@ class Deletion:
     def count(self) -> None:
         for key, version, _ in self._client.kv_list(self._prefix):
             self.found, self._last = self.found + 1, key
-            if not self._force and (result := _RESULT.fullmatch(key)):
-                self._newest[result[1]] = max(version, self._newest.get(result[1], 0))
+            if not self._force and (result := _parse(key, Protection.WHILE_NEEDED)):
+                self._newest[result.queue] = max(version, self._newest.get(result.queue, 0))
 
     def run(self) -> None:
         try:
@@ -69,16 +90,21 @@ class Deletion:
                 self.kept += 1
 
     def _is_needed(self, key: bytes, version: int, value: bytes) -> bool:
-        if _OF_UNFINISHED.search(key):
+        if _parse(key, Protection.ALWAYS):
             return True
-        if (result := _RESULT.fullmatch(key)) is None:
+        result = _parse(key, Protection.WHILE_NEEDED)
+        if result is None:
             return False
-        queue, kind, id = result.groups()
-        return version > self._newest.get(queue, 0) or key in self._unread or (
-            value == PENDING if kind == b"jobs" else id in self._pending_of(queue))
+        if version > self._newest.get(result.queue, 0) or key in self._unread:
+            return True
+        if result.family is reservedkeys.RESULT:
+            return value == PENDING
+        return result.name in self._pending_of(result.queue)
 
     def _read_pending(self, queue: bytes) -> set[bytes]:
-        return {key.rpartition(b"/")[2] for key, _, value in self._client.kv_list(queue + b"/jobs/")
+        """Return the ids of a queue's pending jobs."""
+        prefix = queue + reservedkeys.RESULT.folder_bytes
+        return {key.rpartition(b"/")[2] for key, _, value in self._client.kv_list(prefix)
                 if value == PENDING}
 
     def _delete(self, keys: list[tuple[bytes, int]]) -> None:
@@ -100,7 +126,8 @@ class Deletion:
 def _unread_results(client: Client) -> Iterator[bytes]:
     """Yield the result keys that workflows have yet to read, also those of dead letters."""
     names = {to_bytes(name).removesuffix(b".dead") for name, _ in client.queues()}
-    for prefix in [name + b"/steps/" for name in names if len(name) <= JOB_QUEUE_BYTES_MAX]:
+    for prefix in [name + reservedkeys.STEPS.folder_bytes for name in names
+                   if len(name) <= JOB_QUEUE_BYTES_MAX]:
         for key, _, value in client.kv_list(prefix):
             if key[len(prefix):].isdigit():
                 yield from map(to_bytes, _unread_of(client, key, value))

@@ -31,7 +31,6 @@ from raftnet.client.calls.messages import STATES, cursor_of
 from raftnet.client.client import Client
 from raftnet.client.running import perform
 from raftnet.client.values.checks import COUNT_MAX, to_bytes
-from raftnet.client.values.storedsteps import JobKeys
 from raftnet.client.values.timelines import excerpt
 from raftnet.client.values.tracebacks import candidates
 from raftnet.config import MachineConfig
@@ -44,6 +43,7 @@ from raftnet.errors import (
 )
 from raftnet.report.jsonforms import inspected_object, printable
 from raftnet.wire.listings import Listed
+from raftnet.wire.reservedkeys import JobKeys
 
 COMMANDS = Commands()
 _SHOWN_MAX = MachineConfig().shown_count_max

@@ -18,11 +18,13 @@ from raftnet.client.values.endings import CANCELLED
 from raftnet.client.values.messages import IdOutcomes
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.values.results import JobOutcome
-from raftnet.client.values.storedsteps import KEPT_S, Head, JobKeys, unread_children
+from raftnet.client.values.storedsteps import KEPT_S, Head, unread_children
 from raftnet.errors import MalformedError, RefusedError
+from raftnet.wire import reservedkeys
 from raftnet.wire.commands import Status
 from raftnet.wire.jobs import JOB_QUEUE_BYTES_MAX
 from raftnet.wire.queueresults import Outcome
+from raftnet.wire.reservedkeys import JobKeys
 
 _STOPPED_S = 3600
 
@@ -78,7 +80,7 @@ def _child_ids(caller: CallerState, jobs: list[JobKeys],
     stored = yield from workflows.existing(caller, [job.steps for job in jobs])
     for job in jobs:
         if job.steps in stored and (item := (yield keys.get(job.steps, None))):
-            parts = yield from workflows.listed(job.part())
+            parts = yield from workflows.listed(job.parts_prefix)
             with contextlib.suppress(ValueError, LookupError, TypeError):       # damaged steps
                 for child in unread_children(Head.decode(item.value).entries(parts)):
                     if child not in seen:
@@ -92,7 +94,7 @@ def _child_ids(caller: CallerState, jobs: list[JobKeys],
 
 def requested(queue: str) -> Steps[set[int]]:
     """Return the ids of the messages that have an open request."""
-    prefix = queue_name(queue) + b"/stop/"
+    prefix = queue_name(queue) + reservedkeys.STOP.folder_bytes
     names = [key[len(prefix):] for key, _, value in (yield from workflows.listed(prefix))
              if not value]      # a key with a value belongs to the user's program
     return {int(name) for name in names

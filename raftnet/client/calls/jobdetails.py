@@ -14,19 +14,21 @@ from raftnet.client.calls import keys, messages, workflows
 from raftnet.client.calls.steps import Steps
 from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.results import JobOutcome, JobProgress
-from raftnet.client.values.storedsteps import Entries, Head, JobKeys
+from raftnet.client.values.storedsteps import Entries, Head
 from raftnet.client.values.timelines import FAILING_MAX, UNREADABLE, excerpt, timeline
 from raftnet.client.values.unstarted import Unstarted
 from raftnet.errors import MalformedError, RefusedError
+from raftnet.wire import reservedkeys
 from raftnet.wire.jobs import JOB_QUEUE_BYTES_MAX
 from raftnet.wire.listings import Listed
+from raftnet.wire.reservedkeys import JobKeys
 
 STEPS_MAX = 500
 _PENDING_MAX = 10           # listed children of one gather that have not failed
 _GATHERS_MAX = 10           # whose children are read
 _SEARCHES_MAX = 40          # requests for the retrying children in one queue
-_PARENT = re.compile(r"(.+)/steps/([0-9]{1,20})/[0-9.]+", re.DOTALL)
-_HELD = re.compile(r".+/held/[0-9a-f]{20}", re.DOTALL)
+_PARENT = re.compile("(.+)" + reservedkeys.STEPS.folder + "([0-9]{1,20})/[0-9.]+", re.DOTALL)
+_HELD = re.compile(reservedkeys.HELD.pattern)
 
 
 @dataclass
@@ -72,7 +74,7 @@ def _read_steps(job: JobKeys, found: Details, now: float, local: str | None) -> 
         return
     try:
         head = Head.decode(item.value)
-        entries = head.entries((yield from workflows.listed(job.part(), local)) if head.parts
+        entries = head.entries((yield from workflows.listed(job.parts_prefix, local)) if head.parts
                                else [])
         rows = timeline(entries, now)
         found.steps = [row for at, row in enumerate(rows.values())
@@ -106,7 +108,7 @@ def waits_of(job: JobKeys, now: float) -> Steps[list[dict[str, Any]] | None]:
 def unstarted_of(job: JobKeys, local: str | None = None) -> Steps[Unstarted | None]:
     """Return the record of a waiting job, if it waits because a worker could not start it."""
     with contextlib.suppress(MalformedError):
-        unstarted = Unstarted.of((yield keys.get(Unstarted.key_of(job), local)))
+        unstarted = Unstarted.of((yield keys.get(job.unstarted, local)))
         if unstarted.is_current:
             return unstarted
     return None
@@ -152,9 +154,10 @@ def _read_children(parent: JobKeys, entry: Entries, gaps: list[str],
                                               None, 1, 1)
         if page:
             listed[child] = page[0]
+    names_parent = f"{reservedkeys.STEPS.folder}{parent.id}/"       # a part of the marker
     for queue in dict.fromkeys(child.queue for child in pending[_PENDING_MAX:]):
         _, page = yield from messages.listing(
-            to_bytes(queue), len(tasks), local, "retrying", None, f"/steps/{parent.id}/", None, 1,
+            to_bytes(queue), len(tasks), local, "retrying", None, names_parent, None, 1,
             _SEARCHES_MAX)
         listed |= {JobKeys(queue, each.id): each for each in page}
         if page.after and len(page) < min(page.counts.retrying, len(tasks)):

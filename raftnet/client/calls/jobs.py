@@ -19,7 +19,6 @@ from raftnet.client.values.results import (
     ParseFloat,
     read_result,
 )
-from raftnet.client.values.storedsteps import JobKeys
 from raftnet.client.values.times import Time
 from raftnet.client.values.unstarted import Unstarted
 from raftnet.errors import (
@@ -31,6 +30,7 @@ from raftnet.errors import (
 )
 from raftnet.wire import jobs, listings
 from raftnet.wire.frames import Kind
+from raftnet.wire.reservedkeys import JobKeys
 from raftnet.wire.watches import WatchWhat, encode_watch
 
 _PROGRESS_S = 1.0           # the most that asking for it adds to a wait
@@ -101,7 +101,7 @@ class JobBase:
             return JobProgress()
         progress = JobProgress.of(page.messages[0], page.now_ms)
         if page.messages[0].waiting:
-            key = Unstarted.key_of(JobKeys(self._queue, self.id))
+            key = JobKeys(self._queue, self.id).unstarted
             unstarted = Unstarted.of((yield from self._get_before(key, end)))
             if unstarted.is_current:
                 return JobProgress(progress.attempt, unstarted.reason, f"it {unstarted.text}")

@@ -11,12 +11,14 @@ from raftnet.client.calls.state import CallerState
 from raftnet.client.calls.steps import Steps
 from raftnet.client.core.logs import warn
 from raftnet.client.values.checks import check_ids, queue_name, to_bytes
-from raftnet.client.values.storedsteps import KEPT_S, Head, JobKeys, unread_results
+from raftnet.client.values.storedsteps import KEPT_S, Head, unread_results
 from raftnet.config import MachineConfig
 from raftnet.errors import MalformedError, NoAnswerError, RefusedError
+from raftnet.wire import reservedkeys
 from raftnet.wire.commands import Status
 from raftnet.wire.jobs import JOB_QUEUE_BYTES_MAX
 from raftnet.wire.listings import Query
+from raftnet.wire.reservedkeys import JobKeys
 
 _EMPTY_INBOX_S = 600    # the life of an inbox whose sender has stored no event
 _OPERATIONS_MAX = MachineConfig().execute_operations_max
@@ -85,8 +87,8 @@ def remove_leftovers(caller: CallerState, queue: str, ids: Sequence[int]) -> Ste
             continue
         yield from execute(caller, [{"delete": job.inbox}], None)       # first: it stops senders
         item = yield keys.get(job.steps, None)
-        parts = yield from listed(job.part())
-        events = yield from listed(f"{job.inbox}/")
+        parts = yield from listed(job.parts_prefix)
+        events = yield from listed(job.events_prefix)
         names: list[str | bytes] = [job.steps, *(key for key, _, _ in parts + events)]
         with contextlib.suppress(ValueError):
             names += unread_results(Head.decode(item.value).entries(parts)) if item else []
@@ -124,9 +126,11 @@ def _may_lose_steps(queue: bytes, to: bytes) -> Steps[bool]:
         raise NoAnswerError(f"the redrive was not executed: {error}", True,
                             problem=error.problem) from None
     for origin in {each.origin or queue for each in page.messages} - {to}:
-        for kind in (b"/steps/", b"/events/") if len(origin) <= JOB_QUEUE_BYTES_MAX else ():
+        if len(origin) > JOB_QUEUE_BYTES_MAX:
+            continue
+        for family in (reservedkeys.STEPS, reservedkeys.EVENTS):
             try:
-                if (yield keys.page(origin + kind, b"", 1, None))[1]:
+                if (yield keys.page(origin + family.folder_bytes, b"", 1, None))[1]:
                     return True
             except RefusedError:    # outside the token's prefix
                 break

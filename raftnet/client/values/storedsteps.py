@@ -1,65 +1,15 @@
-"""The keys of a workflow, and reading its stored steps (docs/internals/workflows.md)."""
+"""The format of a workflow's stored steps (docs/internals/workflows.md)."""
 
 import json
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
 from raftnet.config import WireConfig
-from raftnet.errors import MalformedError
+from raftnet.wire.reservedkeys import JobKeys
 
 KEPT_S = 90 * 86_400
 VALUE_BYTES_MAX = WireConfig().message_bytes_max
-_KEY_BYTES_MAX = WireConfig().queue_name_bytes_max
 Entries = dict[str, Any]
-
-
-class JobKeys(NamedTuple):
-    """A job's queue and id, and the names of its keys."""
-
-    queue: str
-    id: int
-
-    @property
-    def result(self) -> str:
-        return f"{self.queue}/jobs/{self.id}"
-
-    @property
-    def awaited(self) -> str:
-        return f"{self.queue}/awaited/{self.id}"
-
-    @property
-    def steps(self) -> str:
-        return f"{self.queue}/steps/{self.id}"
-
-    @property
-    def inbox(self) -> str:
-        return f"{self.queue}/events/{self.id}"
-
-    @property
-    def stop(self) -> str:
-        return f"{self.queue}/stop/{self.id}"
-
-    @property
-    def stopped(self) -> str:
-        return f"{self.queue}/stopped/{self.id}"
-
-    @property
-    def progress(self) -> str:
-        return f"{self.queue}/progress/{self.id}"
-
-    def part(self, number: int | str = "") -> str:
-        """Return the key of a part, or the prefix of all parts."""
-        return f"{self.steps}/p{number}"
-
-    def event(self, name: str) -> bytes:
-        """Return the key of an event. Raises MalformedError."""
-        prefix = f"{self.inbox}/".encode(errors="surrogateescape")
-        most = _KEY_BYTES_MAX - len(prefix)
-        if (not isinstance(name, str) or not 0 < len(data := name.encode(errors="ignore")) <= most
-                or data.decode() != name):
-            raise MalformedError(f"an event's name must be text of 1 to {most} bytes in UTF-8, not "
-                                 f"{name!r:.100}")
-        return prefix + data
 
 
 class Head(NamedTuple):

@@ -9,12 +9,11 @@ import re
 from typing import NamedTuple
 from zlib import crc32
 
-from raftnet.config import WireConfig
 from raftnet.wire.queueresults import Inspected
+from raftnet.wire.reservedkeys import KEY_BYTES_MAX, TRACEBACKS
 
 BYTES_MAX = 8_192
 _LAST_FRAME_BYTES = 2_048       # at least so much is kept of the last frame and the exception
-_KEY_BYTES_MAX = WireConfig().queue_name_bytes_max
 _GAP = b"\n  [...]\n"
 
 
@@ -40,8 +39,8 @@ def failure_in(reason: bytes) -> bytes:
 
 def key_of(queue: bytes, failure: bytes) -> bytes:
     """Return the key of a failure, or b"" if the queue's name leaves no room for it."""
-    key = b"%b/tracebacks/%08x" % (queue, crc32(failure))
-    return key if len(key) <= _KEY_BYTES_MAX else b""
+    key = b"%b%b%08x" % (queue, TRACEBACKS.folder_bytes, crc32(failure))
+    return key if len(key) <= KEY_BYTES_MAX else b""
 
 
 def candidates(queue: bytes, message: Inspected) -> list[Stored]:

@@ -5,7 +5,6 @@ import time
 from typing import NamedTuple
 
 from raftnet.client.values.messages import KeyItem
-from raftnet.client.values.storedsteps import JobKeys
 
 
 class Unstarted(NamedTuple):
@@ -14,10 +13,6 @@ class Unstarted(NamedTuple):
     deliveries: int = 0
     reason: str = ""
     until: float = 0.0
-
-    @staticmethod
-    def key_of(job: JobKeys) -> str:
-        return f"{job.queue}/unstarted/{job.id}"
 
     @classmethod
     def of(cls, item: KeyItem | None) -> "Unstarted":

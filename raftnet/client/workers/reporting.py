@@ -14,8 +14,9 @@ from typing import Any, NamedTuple
 from raftnet.client.blocking.threads import NoThreadError, start_thread
 from raftnet.client.calls.retrying import may_heal
 from raftnet.client.values.receipts import LeasedMessage
-from raftnet.client.values.storedsteps import KEPT_S, JobKeys
+from raftnet.client.values.storedsteps import KEPT_S
 from raftnet.errors import RaftnetError
+from raftnet.wire.reservedkeys import JobKeys
 
 BYTES_MAX = 1024
 THREAD = "raftnet progress"

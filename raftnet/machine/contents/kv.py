@@ -17,10 +17,11 @@ import heapq
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import chain, groupby, islice, repeat
 
+from raftnet.wire.jobs import RESULT_FOLDER
 from raftnet.machine.containers.deadlines import Deadlines
 from raftnet.machine.containers.shardeddict import ShardedDict
 from raftnet.machine.containers.sortedset import SortedSet
-from raftnet.machine.contents.packedresults import JOBS, Item, PackedResults, stem_of
+from raftnet.machine.contents.packedresults import Item, PackedResults, stem_of
 from raftnet.wire.watches import EventType
 
 PUT, DELETED, EXPIRED = int(EventType.PUT), int(EventType.DELETED), int(EventType.EXPIRED)
@@ -96,7 +97,8 @@ class KeyValue:
             before = None
         self.version = version = self.version + 1
         item = Item(value, version, expires_ms)
-        if (expires_ms or before is not None and before.expires_ms) and key.find(JOBS) >= 0:
+        if (expires_ms or before is not None and before.expires_ms) and key.find(
+                RESULT_FOLDER) >= 0:
             self._replace(key, before, item)
         else:
             if before is None:
@@ -117,7 +119,7 @@ class KeyValue:
         while no key is past its expiry."""
         versions = range(self.version + 1, self.version + 1 + len(keys))
         has_deadlines = self._deadlines.size or any(expiries_ms)
-        if has_deadlines and JOBS in b"".join(keys):
+        if has_deadlines and RESULT_FOLDER in b"".join(keys):
             for each in zip(keys, values, expiries_ms):
                 self.put(*each, 0, None)
             return versions
@@ -171,7 +173,7 @@ class KeyValue:
     def adopt(self, keys: list[bytes], items: list[Item]) -> None:
         """Add new keys from a snapshot or another shard, in order of name. The caller sets
         `version` first."""
-        if JOBS in b"".join(keys):
+        if RESULT_FOLDER in b"".join(keys):
             keys, items = self._adopt_results(keys, items)
         self.plain.add_new(keys, items)
         self.plain_names.add_rising(keys)

@@ -15,9 +15,8 @@ from itertools import accumulate, pairwise
 
 from raftnet.machine.containers.deadlines import Deadlines
 from raftnet.machine.containers.sortedset import SortedSet
-from raftnet.wire.jobs import DONE, FAILED
+from raftnet.wire.jobs import DONE, FAILED, RESULT_FOLDER
 
-JOBS = b"/jobs/"
 BLOCK_KEYS_MAX = 128
 _STAMP = struct.Struct(">QQ")       # expiry and version; big-endian, so stamps sort as deadlines do
 _STAMP_BYTES, _VERSION_MAX = _STAMP.size, (1 << 64) - 1
@@ -41,9 +40,11 @@ class Item:
 
 def stem_of(key: bytes, item: Item) -> bytes:
     """Return the key's stem if the item can be packed, or else b""."""
-    queue, _, id = key.partition(JOBS)
-    return queue + JOBS if (id.isdigit() and item.expires_ms and len(item.value) <= VALUE_BYTES_MAX
-                            and item.value.startswith((DONE, FAILED))) else b""
+    queue, _, id = key.partition(RESULT_FOLDER)
+    if (id.isdigit() and item.expires_ms and len(item.value) <= VALUE_BYTES_MAX
+            and item.value.startswith((DONE, FAILED))):
+        return queue + RESULT_FOLDER
+    return b""
 
 
 def _record(item: Item) -> bytes:

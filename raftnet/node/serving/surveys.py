@@ -14,12 +14,13 @@ from raftnet.machine.contents.queue import Queue
 from raftnet.machine.contents.walk import message_of
 from raftnet.machine.machine import Machine
 from raftnet.wire import surveys
+from raftnet.wire.reservedkeys import POOL_FIGURES
 from raftnet.wire.statistics import Table
 from raftnet.wire.surveys import POOL_FOLDER, POOL_KEPT_MS, ROWS_MAX
 
 Scan = Generator[None, None, list[Table]]
 _SLICE = 1_000
-_POOL_KEY = re.compile(b"(.+)" + re.escape(POOL_FOLDER) + b"[0-9a-f]{8}", re.DOTALL)
+_POOL_KEY = re.compile(POOL_FIGURES.pattern.encode())
 _FEW_KEYS = 20_000          # so many are scanned for every question
 _KEYS_PER_MS, _REUSE_MS_MAX = 20, 20_000        # how long the scan of more keys is reused
 _COUNTED_MAX, _CANDIDATES = 20_000, 2_000       # groups

@@ -6,11 +6,12 @@ from typing import Any
 
 from raftnet.client import Client, StateRefusedError, Status
 from raftnet.tasks.calls import Operation
+from raftnet.wire.reservedkeys import DIGEST_LENGTH
 
 
 def digest(data: bytes) -> str:
-    """Return 18 characters, so that a key fits beside the longest name of a job queue."""
-    return base64.urlsafe_b64encode(hashlib.sha256(data).digest())[:18].decode()
+    """Return a short hash of the data, for the name of a key."""
+    return base64.urlsafe_b64encode(hashlib.sha256(data).digest())[:DIGEST_LENGTH].decode()
 
 
 def execute_if(client: Client, condition: Operation,

@@ -14,6 +14,7 @@ from raftnet.client.values.times import Time
 from raftnet.tasks.calls import Call, dumps, read_body
 from raftnet.tasks.delivery import skipmissed
 from raftnet.tasks.delivery.conditional import digest
+from raftnet.wire import reservedkeys
 
 _PREFIX = "task:"           # of the names of schedules that belong to the code
 _OWNER = "raftnet_app"      # a field of their messages
@@ -91,7 +92,8 @@ class Deployment:
         if not isinstance(name, str) or name.startswith(_PREFIX):
             raise MalformedError(f"a schedule's name must be a string, and {_PREFIX!r} starts only "
                                  f"those of app.schedule: replace {name!r:.100}")
-        item = client.kv_get(key := f"{self._owner()}/set/{digest(dumps(name))}")
+        key = reservedkeys.RUNTIME_SCHEDULE.key(self._owner(), digest(dumps(name)))
+        item = client.kv_get(key)
         return key, item.json() if item else self._owner()
 
     def apply(self, client: Client, queues: list[str]) -> None:
@@ -108,7 +110,8 @@ class Deployment:
 
     def _apply_schedules(self, client: Client, queues: list[str]) -> None:
         own = self._owner()
-        item = client.kv_get(key := f"{own}/schedules")
+        key = reservedkeys.DECLARED_SCHEDULES.key(own)
+        item = client.kv_get(key)
         earlier = item.json() if item else []
         owners = {(queue, old.name): _owner_of(client, queue, old.name)
                   for queue in dict.fromkeys([*queues, *earlier])

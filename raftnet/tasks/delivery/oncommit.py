@@ -27,6 +27,7 @@ from raftnet.tasks.delivery import uncommitted
 from raftnet.tasks.delivery.conditional import execute_if
 from raftnet.tasks.workflows.checkpoints import DELAY_MAX_S
 from raftnet.tasks.workflows.children import MARKER_S
+from raftnet.wire import reservedkeys
 
 TIMER = "raftnet.promote"       # the name of a built-in task
 _IDS_MAX = MachineConfig().ids_per_command_max
@@ -60,7 +61,7 @@ class Held:
     def __init__(self, connection: Connection, calls: list[Call[Any]]) -> None:
         self.connection, now = connection, connection.now()
         self.route = connection, (queue := calls[0].options["queue"])
-        self._marker = f"{queue}/held/{os.urandom(10).hex()}"
+        self._marker = reservedkeys.HELD.key(queue, os.urandom(10).hex())
         if any(call.is_unique or call.options.get("dedup") is not None for call in calls):
             raise TypeError("a call with unique or dedup cannot wait for the commit: write "
                             "transaction.on_commit(lambda: task.using(...).enqueue(...))")
@@ -178,4 +179,9 @@ if hasattr(os, "register_at_fork"):
 def marker_of(body: dict[str, Any]) -> str | None:
     """Return the marker of a message that was held."""
     parent = body.get("parent")
-    return parent if isinstance(parent, str) and parent.split("/")[-2:-1] == ["held"] else None
+    if not isinstance(parent, str):
+        return None
+    folder, slash, _ = parent.rpartition("/")
+    if (folder + slash).endswith(reservedkeys.HELD.folder):
+        return parent
+    return None

@@ -14,6 +14,7 @@ from raftnet.client.storedschedules import stored_schedule
 from raftnet.tasks.calls import dumps, read_body
 from raftnet.tasks.delivery.conditional import digest
 from raftnet.tasks.workflows.checkpoints import DAY_S, Checkpoints
+from raftnet.wire import reservedkeys
 
 FIELD = "raftnet_skip_missed"       # the schedule's name
 _SUCCESSORS_MAX = 20                # to look at; other jobs may share the schedule's group
@@ -30,7 +31,7 @@ def tick_of(body: dict[str, Any]) -> int | None:
 def skip_if_outdated(store: Checkpoints, name: str, tick: int) -> None:
     """A workflow that has stored something always continues."""
     message, client = store.message, store.message.client
-    key = f"{message.queue}/ticks/{digest(dumps(name))}"
+    key = reservedkeys.TICKS.key(message.queue, digest(dumps(name)))
     with store.guarded():
         if (item := client.kv_get(key)) is not None:
             newest = item.json()

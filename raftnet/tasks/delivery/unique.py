@@ -10,10 +10,11 @@ import os
 from typing import Any
 
 from raftnet.client import Client, LeasedMessage, RaftnetError
-from raftnet.client.values.storedsteps import JobKeys
 from raftnet.tasks.calls import Call, dumps
 from raftnet.tasks.delivery.conditional import digest, execute_if
 from raftnet.tasks.workflows.checkpoints import DELAY_MAX_S
+from raftnet.wire import reservedkeys
+from raftnet.wire.reservedkeys import JobKeys
 
 FIELD = "raftnet_unique"        # DIGEST/DEDUP-ID
 _KEPT_S = 2 * DELAY_MAX_S       # unless a worker deletes the key
@@ -22,7 +23,7 @@ _KEPT_S = 2 * DELAY_MAX_S       # unless a worker deletes the key
 def enqueue(client: Client, call: Call[Any], now: float) -> int:
     """Return the id of a job that starts after this call, or has been enqueued by it."""
     queue, name = call.options["queue"], digest(dumps([call.task, call.options["unique"]]))
-    key = f"{queue}/unique/{name}"
+    key = reservedkeys.UNIQUE.key(queue, name)
     while True:
         item = client.kv_get(key)
         token, _, id = item.value.decode(errors="replace").partition(" ") if item else ("", "", "")
@@ -58,7 +59,7 @@ def _has_not_started(client: Client, job: JobKeys) -> bool:
 def forget(message: LeasedMessage, field: object) -> None:
     """Free the key of a job that starts, unless it names a newer job."""
     name, _, token = str(field).partition("/")
-    key = f"{message.queue}/unique/{name}"
+    key = reservedkeys.UNIQUE.key(message.queue, name)
     with contextlib.suppress(RaftnetError):
         for value in (token, f"{token} {message.id}"):      # in the order of the producer's writes
             if execute_if(message.client, {"kv": key, "equals": value}, [{"delete": key}]):

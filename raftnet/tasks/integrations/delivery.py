@@ -31,6 +31,7 @@ from raftnet.tasks.serialization.hints import signature_of
 from raftnet.tasks.serialization.signatures import UNTYPED
 from raftnet.tasks.serialization.wrappers import is_refused_call
 from raftnet.tasks.workflows.checkpoints import DELAY_MAX_S, TaskError
+from raftnet.wire.reservedkeys import JobKeys
 
 _CALLERS = (*TASK_CALLERS, "django.tasks.", "django.utils.json.", "django_tasks.", "asgiref.",
             "concurrent.futures.")
@@ -46,7 +47,7 @@ class Delivery:
     def __init__(self, message: LeasedMessage, body: dict[str, Any], app: Owner,
                  backend: Any) -> None:
         self._message, self._record = message, new_record(body)
-        self._backend, self._key = backend, f"{message.queue}/django/{message.id}"
+        self._backend, self._key = backend, JobKeys(message.queue, message.id).django_record
         self._task: Any = None      # stays None if this worker cannot run the message
         self._value = None
         self._run = Run(Definition(self._perform, UNTYPED, False, self._backend.policy), message,

@@ -10,9 +10,9 @@ from raftnet.client import LeasedMessage, RaftnetError
 from raftnet.client.calls.retrying import may_heal
 from raftnet.client.values.endings import FULL_DELAY_S, Ending, ending_after
 from raftnet.client.values.settings import Settings
-from raftnet.client.values.storedsteps import JobKeys
 from raftnet.client.values.unstarted import Unstarted
 from raftnet.tasks.workflows.checkpoints import DAY_S
+from raftnet.wire.reservedkeys import JobKeys
 
 _DOUBLINGS_MAX = 63
 
@@ -33,7 +33,7 @@ def ending_without_start(message: LeasedMessage, error: BaseException) -> Ending
 
 def _count_unstarted(message: LeasedMessage, reason: str) -> Ending:
     client = message.client
-    key = Unstarted.key_of(JobKeys(message.queue, message.id))
+    key = JobKeys(message.queue, message.id).unstarted
     deliveries = Unstarted.of(client.kv_get(key)).deliveries + 1
     settings = client.queue(message.queue).describe().settings
     if 0 < settings["delivery_limit"] <= deliveries:

@@ -16,7 +16,6 @@ from raftnet.client import Cancelled, Client, LeasedMessage, Listed, MalformedEr
 from raftnet.client.values.checks import milliseconds
 from raftnet.client.values.endings import ACK, CANCELLED, is_request
 from raftnet.client.values.receipts import is_acknowledged, settle
-from raftnet.client.values.storedsteps import JobKeys
 from raftnet.client.values.times import Time
 from raftnet.client.workers import reporting
 from raftnet.client.workers.application import Application
@@ -30,6 +29,7 @@ from raftnet.tasks.delivery import oncommit
 from raftnet.tasks.running import builtin
 from raftnet.tasks.testing.memory import MemoryClient
 from raftnet.tasks.workflows.checkpoints import TaskError
+from raftnet.wire.reservedkeys import JobKeys
 
 Result = TypeVar("Result")
 _LEASE_S = 60

@@ -26,7 +26,6 @@ from raftnet.client.values.storedsteps import (
     VALUE_BYTES_MAX,
     Entries,
     Head,
-    JobKeys,
     unread_results,
     update,
 )
@@ -35,6 +34,7 @@ from raftnet.client.workers.attempts import Cause
 from raftnet.client.workers.control import control_of
 from raftnet.tasks.calls import OPERATIONS_MAX, Operation
 from raftnet.tasks.workflows.parts import Writer, put
+from raftnet.wire.reservedkeys import JobKeys
 
 DAY_S = 86_400
 DELAY_MAX_S = 30 * DAY_S
@@ -107,7 +107,7 @@ class Checkpoints:
             self.control.stop(Cause.CANCELLED)
         try:
             head = Head.decode(item.value) if item else Head()
-            parts = list(self.message.client.kv_list(self.keys.part())) if head.parts else []
+            parts = list(self.message.client.kv_list(self.keys.parts_prefix)) if head.parts else []
             if head.parts:      # if the lease still holds, nobody has changed the parts
                 self.request([{"get": self.keys.inbox}])
             entries = head.entries(parts)

@@ -28,7 +28,7 @@ from raftnet.client import (
 )
 from raftnet.client.values.checks import group_name
 from raftnet.client.values.results import read_result
-from raftnet.client.values.storedsteps import KEPT_S, JobKeys, children_of, expanded
+from raftnet.client.values.storedsteps import KEPT_S, children_of, expanded
 from raftnet.tasks.calls import OPERATIONS_MAX, Call, Operation, merged
 from raftnet.tasks.serialization import scalars
 from raftnet.tasks.workflows import matching, parts
@@ -39,7 +39,9 @@ from raftnet.tasks.workflows.checkpoints import (
     TaskError,
 )
 from raftnet.tasks.workflows.runstate import Pending, TimedOut, is_due
+from raftnet.wire import reservedkeys
 from raftnet.wire.queuecommands import Setting
+from raftnet.wire.reservedkeys import JobKeys
 
 CHECK_S_MIN, CHECK_S_MAX = 5.0, 600.0
 MARKER_S = 365 * DAY_S
@@ -90,7 +92,7 @@ def _runs(items: Iterator[str]) -> list[list[Any]]:
 def _enqueue(store: Checkpoints, key: str, calls: Sequence[Call[Any]], end: float | None,
              inherited: object) -> None:
     message, now = store.message, store.now()
-    marker = f"{store.keys.steps}/{message.delivery}.{next(_markers)}"
+    marker = store.keys.children_marker(message.delivery, next(_markers))
     groups = [each for each in (inherited if isinstance(inherited, list) else ())
               if isinstance(each, list) and list(map(type, each)) == [str, str]]
     groups += [[message.queue, message.group]] if message.group else []
@@ -127,7 +129,7 @@ def _start(store: Checkpoints, key: str) -> None:
     client, entry = store.message.client, store.entries[key]
     if "ids" not in entry:
         queues = expanded(entry["queues"])
-        text = "".join(entry["marker"].rpartition("/steps/")[1:]) + '"'
+        text = "".join(entry["marker"].rpartition(reservedkeys.STEPS.folder)[1:]) + '"'
         found = {queue: iter(sorted(listed.id for listed in client.queue(queue).inspect(
             len(queues), state="delayed", find=text, preview=1)[1]))
             for queue in dict.fromkeys(queues)}

@@ -53,7 +53,7 @@ class Inbox:
             store.inbox = store.message.client.kv_get(store.keys.inbox)
             if (version := store.inbox.version if store.inbox else 0) != self._listed:
                 self._events = {key: value for key, _, value
-                                in store.message.client.kv_list(f"{store.keys.inbox}/")}
+                                in store.message.client.kv_list(store.keys.events_prefix)}
         self._listed, self.is_fresh = version, True
 
     def receive(self, key: str, name: str, annotation: Any, end: float | None) -> Any:

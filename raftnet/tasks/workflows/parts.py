@@ -12,10 +12,10 @@ from raftnet.client.values.storedsteps import (
     VALUE_BYTES_MAX,
     Entries,
     Head,
-    JobKeys,
     update,
 )
 from raftnet.tasks.calls import OPERATIONS_MAX, Operation, dumps
+from raftnet.wire.reservedkeys import JobKeys
 
 TOTAL_BYTES_MAX = 64 << 20
 WHOLE_BYTES = 16 << 10      # up to this size, there are no parts

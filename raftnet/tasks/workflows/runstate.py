@@ -8,8 +8,9 @@ from dataclasses import dataclass
 from typing import Any
 
 from raftnet.client import Reject
-from raftnet.client.values.storedsteps import Entries, JobKeys
+from raftnet.client.values.storedsteps import Entries
 from raftnet.tasks.workflows.checkpoints import Checkpoints, Leaving, TaskError
+from raftnet.wire.reservedkeys import JobKeys
 
 TIME = "time "      # the prefix of the entry with the times of a step or wait
 

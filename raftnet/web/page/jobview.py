@@ -6,7 +6,6 @@ import time
 from raftnet.client.calls.jobdetails import Details, details
 from raftnet.client.running import perform
 from raftnet.client.values.checks import to_bytes
-from raftnet.client.values.storedsteps import JobKeys
 from raftnet.client.values.timelines import excerpt
 from raftnet.report.jobtexts import status_text, step_text
 from raftnet.report.jsonforms import Object, printable
@@ -19,6 +18,7 @@ from raftnet.web.page.messagelist import Clock, message_object, tab_of
 from raftnet.web.page.queues import link_to
 from raftnet.web.page.queueview import dead_queue
 from raftnet.web.page.routing import page_route
+from raftnet.wire.reservedkeys import JobKeys
 
 _LIMIT_S = 10.0
 _RESULT_SHOWN = 10_000      # characters

@@ -16,7 +16,6 @@ from raftnet.client.calls.topics import as_text
 from raftnet.client.running import perform
 from raftnet.client.values.checks import U64_MAX, short_text, to_bytes
 from raftnet.client.values.statuses import is_too_old
-from raftnet.client.values.storedsteps import JobKeys
 from raftnet.errors import MalformedError, RefusedError
 from raftnet.report.jobtexts import waits_text
 from raftnet.report.jsonforms import Object, default_dead_letter, printable
@@ -49,6 +48,7 @@ from raftnet.web.page.stream import Stream
 from raftnet.wire.listings import Listed
 from raftnet.wire.queuecommands import Setting
 from raftnet.wire.queueresults import Bound, Description, Inspected
+from raftnet.wire.reservedkeys import JobKeys
 
 _SHOWN = 25                 # messages per page
 _T = TypeVar("_T")

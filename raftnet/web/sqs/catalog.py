@@ -19,6 +19,7 @@ from raftnet.errors import StateRefusedError
 from raftnet.web.sqs import attributes
 from raftnet.web.sqs.errors import SqsError, invalid, shown
 from raftnet.web.sqs.fields import read_fields
+from raftnet.wire import reservedkeys
 from raftnet.wire.commands import Status
 from raftnet.wire.fields import TEXT_BYTES_MAX
 from raftnet.wire.queueresults import Description
@@ -159,7 +160,7 @@ async def read_entry(client: AsyncClient, name: str) -> Entry:
 
 def moves_key(name: str) -> str:
     """Return the key that stores the message move tasks of a queue."""
-    return f"{name}/sqs-moves"
+    return reservedkeys.SQS_MOVES.key(name)
 
 
 def not_found(name: str) -> SqsError:
@@ -173,7 +174,7 @@ def _is_in_use(found: Description) -> bool:
 
 
 def _key_of(name: str) -> str | None:
-    key = f"{name}/sqs"
+    key = reservedkeys.SQS_QUEUE.key(name)
     return key if len(to_bytes(key)) <= TEXT_BYTES_MAX else None
 
 

@@ -22,7 +22,6 @@ from raftnet.client.values.endings import ACK, CANCELLED, Ending
 from raftnet.client.values.receipts import LeasedMessage, default_consumer, read_leased
 from raftnet.client.values.results import JobResult
 from raftnet.client.values.statuses import check_status, is_too_old
-from raftnet.client.values.storedsteps import JobKeys
 from raftnet.client.workers import failures
 from raftnet.client.workers.attempts import Cause, ending_of
 from raftnet.client.workers.core.actions import (
@@ -49,6 +48,7 @@ from raftnet.wire.commands import Status
 from raftnet.wire.kvcommands import encode_kv_get
 from raftnet.wire.queuecommands import Setting, encode_lease, newest_form
 from raftnet.wire.queueresults import Outcome
+from raftnet.wire.reservedkeys import JobKeys
 
 _HELD_BACK_S = 0.5          # how long a burst waits before it checks that messages are still ready
 _RECEIPTS_MAX = MachineConfig().receipts_per_command_max

@@ -6,11 +6,11 @@ from raftnet.client.calls import cancelling, messages, workflows
 from raftnet.client.calls.state import CallerState
 from raftnet.client.calls.steps import Steps
 from raftnet.client.values.checks import queue_name
-from raftnet.client.values.storedsteps import JobKeys
 from raftnet.client.workers.attempts import CRASH
 from raftnet.client.workers.core.actions import Poll
 from raftnet.client.workers.core.jobs import READY, Job
 from raftnet.wire.listings import Listed, Query, State
+from raftnet.wire.reservedkeys import JobKeys
 
 _FEW, _ALL = 8, 0xFFFF_FFFF
 _SUSPECTED_MS = 86_400_000      # a wait leaves no event, so a workflow's last one may be very old

@@ -1,0 +1,158 @@
+"""Every key that raftnet itself writes. docs/keys.md has the same table for users.
+
+A reserved key is `OWNER/FOLDER/NAME`, such as `mail/jobs/7`. The owner is a queue or an app, so
+that tokens and shards treat the key like its owner. `kv delete --prefix` protects keys according to
+this table, so spell a reserved key nowhere else.
+"""
+
+import enum
+from typing import NamedTuple
+
+from raftnet.config import WireConfig
+from raftnet.errors import MalformedError
+
+KEY_BYTES_MAX = WireConfig().queue_name_bytes_max
+
+
+class Protection(enum.Enum):
+    """When `kv delete --prefix` must keep a key."""
+
+    NEVER = enum.auto()
+    ALWAYS = enum.auto()            # the key exists for the sake of an unfinished job
+    WHILE_NEEDED = enum.auto()      # until its job has ended, and a parent has read the result
+
+
+class KeyFamily(NamedTuple):
+    """All keys with the same purpose."""
+
+    folder: str             # the text between the owner and the name, with its slashes
+    name_pattern: str       # a regular expression
+    protection: Protection
+
+    def key(self, owner: str, name: int | str = "") -> str:
+        """Return a key. Without a name, return the prefix of all of the owner's keys."""
+        return f"{owner}{self.folder}{name}"
+
+    @property
+    def folder_bytes(self) -> bytes:
+        return self.folder.encode()
+
+    @property
+    def pattern(self) -> str:
+        """A regular expression for a whole key, with the groups `owner` and `name`."""
+        return rf"(?s)(?P<owner>.+){self.folder.replace('.', '[.]')}(?P<name>{self.name_pattern})"
+
+
+_ID = "[0-9]+"
+_ID_AND_SUBKEY = "[0-9]+(?:/.*)?"
+DIGEST_LENGTH = 18      # so that a key fits beside the longest name of a job queue
+_DIGEST = f"[A-Za-z0-9_-]{{{DIGEST_LENGTH}}}"
+_HEX_8 = "[0-9a-f]{8}"
+
+# The keys of one job. JobKeys returns their names.
+RESULT = KeyFamily("/jobs/", _ID, Protection.WHILE_NEEDED)
+DJANGO_RECORD = KeyFamily("/django/", _ID, Protection.WHILE_NEEDED)
+PROGRESS = KeyFamily("/progress/", _ID, Protection.WHILE_NEEDED)
+STEPS = KeyFamily("/steps/", _ID_AND_SUBKEY, Protection.ALWAYS)
+EVENTS = KeyFamily("/events/", _ID_AND_SUBKEY, Protection.ALWAYS)
+AWAITED = KeyFamily("/awaited/", _ID_AND_SUBKEY, Protection.ALWAYS)
+STOP = KeyFamily("/stop/", _ID_AND_SUBKEY, Protection.ALWAYS)
+STOPPED = KeyFamily("/stopped/", _ID_AND_SUBKEY, Protection.ALWAYS)
+UNSTARTED = KeyFamily("/unstarted/", _ID, Protection.NEVER)
+
+# The keys of one queue.
+HELD = KeyFamily("/held/", "[0-9a-f]{20}", Protection.ALWAYS)
+UNIQUE = KeyFamily("/unique/", _DIGEST, Protection.ALWAYS)
+TICKS = KeyFamily("/ticks/", _DIGEST, Protection.ALWAYS)
+TRACEBACKS = KeyFamily("/tracebacks/", _HEX_8, Protection.NEVER)
+POOL_FIGURES = KeyFamily("/raftnet.pools/", _HEX_8, Protection.NEVER)
+SQS_QUEUE = KeyFamily("/sqs", "", Protection.NEVER)
+SQS_MOVES = KeyFamily("/sqs-moves", "", Protection.NEVER)
+
+# The keys of one app.
+DECLARED_SCHEDULES = KeyFamily("/schedules", "", Protection.NEVER)
+RUNTIME_SCHEDULE = KeyFamily("/set/", _DIGEST, Protection.NEVER)
+
+# Collected from the definitions above, so that a new family cannot be forgotten.
+FAMILIES = [value for value in globals().values() if isinstance(value, KeyFamily)]
+
+ZATT_PREFIX = b"zatt/"      # of the items of zatt's dictionary, which have no owner
+
+
+class JobKeys(NamedTuple):
+    """A job's queue and id, and the names of its keys."""
+
+    queue: str
+    id: int
+
+    @property
+    def result(self) -> str:
+        """The job's state, followed by its result or the reason for its failure."""
+        return RESULT.key(self.queue, self.id)
+
+    @property
+    def django_record(self) -> str:
+        """The arguments, attempts and errors of a task of Django's backend."""
+        return DJANGO_RECORD.key(self.queue, self.id)
+
+    @property
+    def progress(self) -> str:
+        """The newest value that the job has passed to `report`."""
+        return PROGRESS.key(self.queue, self.id)
+
+    @property
+    def steps(self) -> str:
+        """A workflow's stored steps, or the number of their parts if they are large."""
+        return STEPS.key(self.queue, self.id)
+
+    @property
+    def parts_prefix(self) -> str:
+        return f"{self.steps}/p"
+
+    def part(self, number: int) -> str:
+        """Return the key of one part of the stored steps."""
+        return f"{self.parts_prefix}{number}"
+
+    def children_marker(self, delivery: int, number: int) -> str:
+        """Return the key that marks the children of one gather as not yet started."""
+        return f"{self.steps}/{delivery}.{number}"
+
+    @property
+    def inbox(self) -> str:
+        """The events that the job waits for. Each new event gives this key a new version."""
+        return EVENTS.key(self.queue, self.id)
+
+    @property
+    def events_prefix(self) -> str:
+        return f"{self.inbox}/"
+
+    def event(self, name: str) -> bytes:
+        """Return the key of an event. Raises MalformedError if the name does not fit into a key."""
+        prefix = self.events_prefix.encode(errors="surrogateescape")
+        bytes_max = KEY_BYTES_MAX - len(prefix)
+        if isinstance(name, str):
+            encoded = name.encode(errors="ignore")
+            if 0 < len(encoded) <= bytes_max and encoded.decode() == name:
+                return prefix + encoded
+        raise MalformedError(f"an event's name must be text of 1 to {bytes_max} bytes in UTF-8, "
+                             f"not {name!r:.100}")
+
+    @property
+    def awaited(self) -> str:
+        """A parent's request to be woken when this job, its child, ends."""
+        return AWAITED.key(self.queue, self.id)
+
+    @property
+    def stop(self) -> str:
+        """A request to cancel the job while it is running."""
+        return STOP.key(self.queue, self.id)
+
+    @property
+    def stopped(self) -> str:
+        """Tells a run that has lost its lease that the job was cancelled."""
+        return STOPPED.key(self.queue, self.id)
+
+    @property
+    def unstarted(self) -> str:
+        """Counts the deliveries to workers that could not start the job."""
+        return UNSTARTED.key(self.queue, self.id)
