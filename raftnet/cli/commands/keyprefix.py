@@ -15,15 +15,17 @@ from typing import NamedTuple
 
 from raftnet.cli.exitstatus import DONE, NOTHING_THERE, REFUSED
 from raftnet.cli.output import Output
+from raftnet.client.calls import stepreader
 from raftnet.client.client import Client
+from raftnet.client.running import perform
 from raftnet.client.values.checks import to_bytes
-from raftnet.client.values.storedsteps import Head, unread_results
+from raftnet.client.values.messages import KeyItem
 from raftnet.errors import MalformedError, NoAnswerError, StateRefusedError
 from raftnet.report.queuefindings import counted, shown_name
 from raftnet.wire import reservedkeys
 from raftnet.wire.commands import Status
 from raftnet.wire.jobs import JOB_QUEUE_BYTES_MAX, PENDING
-from raftnet.wire.reservedkeys import KeyFamily, Protection
+from raftnet.wire.reservedkeys import JobKeys, KeyFamily, Protection
 
 SLICE = 500     # keys in one transaction
 _Listed = tuple[bytes, int, bytes]      # key, version and value
@@ -126,23 +128,20 @@ class Deletion:
 def _unread_results(client: Client) -> Iterator[bytes]:
     """Yield the result keys that workflows have yet to read, also those of dead letters."""
     names = {to_bytes(name).removesuffix(b".dead") for name, _ in client.queues()}
-    for prefix in [name + reservedkeys.STEPS.folder_bytes for name in names
-                   if len(name) <= JOB_QUEUE_BYTES_MAX]:
-        for key, _, value in client.kv_list(prefix):
-            if key[len(prefix):].isdigit():
-                yield from map(to_bytes, _unread_of(client, key, value))
+    for name in names:
+        if len(name) <= JOB_QUEUE_BYTES_MAX:
+            yield from _unread_results_of(client, name.decode(errors="surrogateescape"))
 
 
-def _unread_of(client: Client, key: bytes, value: bytes) -> list[str]:
-    try:
-        while (head := Head.decode(value)).parts:
-            parts = list(client.kv_list(key + b"/p"))
-            value = item.value if (item := client.kv_get(key)) else b"{}"
-            if (now := Head.decode(value)).written == head.written and now.parts >= head.parts:
-                return unread_results(head.entries(parts))      # nobody has rewritten the parts
-        return unread_results(head.entries([]))
-    except (ValueError, LookupError, TypeError, RecursionError):    # no workflow can read it either
-        return []
+def _unread_results_of(client: Client, queue: str) -> Iterator[bytes]:
+    prefix = to_bytes(reservedkeys.STEPS.key(queue))
+    for key, version, value in client.kv_list(prefix):
+        id = key.removeprefix(prefix)
+        if not id.isdigit():        # a part or a marker
+            continue
+        read = stepreader.read_unread_children(JobKeys(queue, int(id)), KeyItem(version, 0, value))
+        for child in perform(client, lambda _: read):  # noqa: B023  # called at once
+            yield to_bytes(child.result)
 
 
 def delete_prefix(client: Client, prefix: bytes, is_confirmed: bool, force: bool,

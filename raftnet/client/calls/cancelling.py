@@ -5,12 +5,12 @@ then finds the message gone cancels its children, and replaces that key with `QU
 a run that has lost its lease. Every function here can safely be repeated.
 """
 
-import contextlib
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 
-from raftnet.client.calls import keys, leases, messages, workflows
+from raftnet.client.calls import keys, leases, messages, stepreader, workflows
 from raftnet.client.calls.execute import execute
+from raftnet.client.calls.keylisting import list_keys
 from raftnet.client.calls.state import CallerState
 from raftnet.client.calls.steps import Steps
 from raftnet.client.values.checks import U64_MAX, queue_name
@@ -18,7 +18,7 @@ from raftnet.client.values.endings import CANCELLED
 from raftnet.client.values.messages import IdOutcomes
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.values.results import JobOutcome
-from raftnet.client.values.storedsteps import KEPT_S, Head, unread_children
+from raftnet.client.values.storedsteps import KEPT_S
 from raftnet.errors import MalformedError, RefusedError
 from raftnet.wire import reservedkeys
 from raftnet.wire.commands import Status
@@ -76,17 +76,17 @@ def _conclude(caller: CallerState, gone: list[JobKeys]) -> Steps[None]:
 def _child_ids(caller: CallerState, jobs: list[JobKeys],
                seen: set[JobKeys]) -> Steps[dict[str, list[int]]]:
     """Return the ids of the children that are not in `seen`, by queue, and add them to it."""
-    found = defaultdict(list)
-    stored = yield from workflows.existing(caller, [job.steps for job in jobs])
+    ids_by_queue = defaultdict(list)
+    existing_keys = yield from workflows.existing(caller, [job.steps for job in jobs])
     for job in jobs:
-        if job.steps in stored and (item := (yield keys.get(job.steps, None))):
-            parts = yield from workflows.listed(job.parts_prefix)
-            with contextlib.suppress(ValueError, LookupError, TypeError):       # damaged steps
-                for child in unread_children(Head.decode(item.value).entries(parts)):
-                    if child not in seen:
-                        seen.add(child)
-                        found[child.queue].append(child.id)
-    return found
+        if job.steps not in existing_keys:
+            continue
+        head_item = yield keys.get(job.steps, None)
+        for child in (yield from stepreader.read_unread_children(job, head_item)):
+            if child not in seen:
+                seen.add(child)
+                ids_by_queue[child.queue].append(child.id)
+    return ids_by_queue
 
 
 # --- in a pool
@@ -95,7 +95,7 @@ def _child_ids(caller: CallerState, jobs: list[JobKeys],
 def requested(queue: str) -> Steps[set[int]]:
     """Return the ids of the messages that have an open request."""
     prefix = queue_name(queue) + reservedkeys.STOP.folder_bytes
-    names = [key[len(prefix):] for key, _, value in (yield from workflows.listed(prefix))
+    names = [key[len(prefix):] for key, _, value in (yield from list_keys(prefix))
              if not value]      # a key with a value belongs to the user's program
     return {int(name) for name in names
             if name.isdigit() and name[:1] != b"0" and int(name) <= U64_MAX}

@@ -10,11 +10,11 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any
 
-from raftnet.client.calls import keys, messages, workflows
+from raftnet.client.calls import keys, messages, stepreader
 from raftnet.client.calls.steps import Steps
 from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.results import JobOutcome, JobProgress
-from raftnet.client.values.storedsteps import Entries, Head
+from raftnet.client.values.storedsteps import Entries
 from raftnet.client.values.timelines import FAILING_MAX, UNREADABLE, excerpt, timeline
 from raftnet.client.values.unstarted import Unstarted
 from raftnet.errors import MalformedError, RefusedError
@@ -73,9 +73,8 @@ def _read_steps(job: JobKeys, found: Details, now: float, local: str | None) -> 
     if not (item := (yield keys.get(job.steps, local))):
         return
     try:
-        head = Head.decode(item.value)
-        entries = head.entries((yield from workflows.listed(job.parts_prefix, local)) if head.parts
-                               else [])
+        stored = yield from stepreader.read_steps(job, item, local)
+        entries = stored.entries()
         rows = timeline(entries, now)
         found.steps = [row for at, row in enumerate(rows.values())
                        if row["state"] == "waiting" or at >= len(rows) - STEPS_MAX]
@@ -97,8 +96,8 @@ def waits_of(job: JobKeys, now: float) -> Steps[list[dict[str, Any]] | None]:
     """Return the open waits of a workflow with one request, or None for any other job. The list is
     empty if the steps are too large for that."""
     with contextlib.suppress(MalformedError, *UNREADABLE):
-        if item := (yield keys.get(job.steps, None)):
-            entries = {} if (head := Head.decode(item.value)).parts else head.entries([])
+        entries = yield from stepreader.read_small_steps(job)
+        if entries is not None:
             waits = {key: entry for key, entry in entries.items() if not key.startswith("step ")}
             return [row for row in timeline(waits, now).values()
                     if row["state"] == "waiting" and row["seconds"] is None]

@@ -1,6 +1,7 @@
 """Reading the figures of worker pools, and the largest groups of a queue. Nothing is written."""
 
-from raftnet.client.calls import cluster, queues, workflows
+from raftnet.client.calls import cluster, queues
+from raftnet.client.calls.keylisting import list_keys
 from raftnet.client.calls.routing import LISTING_S, Router
 from raftnet.client.calls.state import CallerState
 from raftnet.client.calls.steps import Question, Steps
@@ -43,7 +44,7 @@ def figures_at(leader: str, queue: bytes = b"") -> Steps[Figures]:
     found = Figures([], {name.decode(errors="replace") for name in told.rows(surveys.CONSUMERS)})
     rows = told.rows(surveys.POOLS)
     for folder in dict.fromkeys(key[:key.rindex(b"/") + 1] for key in rows):
-        for key, version, value in (yield from workflows.listed(folder)):
+        for key, version, value in (yield from list_keys(folder)):
             if row := rows.get(key):
                 age_ms = row["age_ms"] or 0 if row["version"] == version else 0
                 found.records += filter(None, [decode(key, value, age_ms / 1000)])

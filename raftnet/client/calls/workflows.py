@@ -5,13 +5,14 @@ import contextlib
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from raftnet.client.calls import keys, messages, queues
+from raftnet.client.calls import keys, messages, queues, stepreader
 from raftnet.client.calls.execute import execute
+from raftnet.client.calls.keylisting import list_keys
 from raftnet.client.calls.state import CallerState
 from raftnet.client.calls.steps import Steps
 from raftnet.client.core.logs import warn
 from raftnet.client.values.checks import check_ids, queue_name, to_bytes
-from raftnet.client.values.storedsteps import KEPT_S, Head, unread_results
+from raftnet.client.values.storedsteps import KEPT_S
 from raftnet.config import MachineConfig
 from raftnet.errors import MalformedError, NoAnswerError, RefusedError
 from raftnet.wire import reservedkeys
@@ -86,12 +87,13 @@ def remove_leftovers(caller: CallerState, queue: str, ids: Sequence[int]) -> Ste
         if job.steps not in found and job.inbox not in found:
             continue
         yield from execute(caller, [{"delete": job.inbox}], None)       # first: it stops senders
-        item = yield keys.get(job.steps, None)
-        parts = yield from listed(job.parts_prefix)
-        events = yield from listed(job.events_prefix)
-        names: list[str | bytes] = [job.steps, *(key for key, _, _ in parts + events)]
-        with contextlib.suppress(ValueError):
-            names += unread_results(Head.decode(item.value).entries(parts)) if item else []
+        head_item = yield keys.get(job.steps, None)
+        children = yield from stepreader.read_unread_children(job, head_item)
+        parts = yield from list_keys(job.parts_prefix)
+        events = yield from list_keys(job.events_prefix)
+        names: list[str | bytes] = [job.steps]
+        names += [key for key, _, _ in parts + events]
+        names += [child.result for child in children]
         yield from execute_all(caller, [{"delete": name} for name in names])
 
 
@@ -161,13 +163,3 @@ def _read_each(caller: CallerState, names: list[str]) -> Steps[set[str]]:
     half = len(names) // 2
     some = yield from _read_each(caller, names[:half])
     return some | (yield from _read_each(caller, names[half:]))
-
-
-def listed(prefix: str | bytes, local: str | None = None) -> Steps[list[tuple[bytes, int, bytes]]]:
-    """Return all keys with the prefix, each with its version and value."""
-    found: list[tuple[bytes, int, bytes]] = []
-    more = True
-    while more:
-        more, items = yield keys.page(prefix, found[-1][0] if found else b"", keys.KEYS_PAGE, local)
-        found += items
-    return found

@@ -22,10 +22,11 @@ from raftnet.client import (
     StateRefusedError,
     Status,
 )
+from raftnet.client.calls import stepreader
+from raftnet.client.running import perform
 from raftnet.client.values.storedsteps import (
     VALUE_BYTES_MAX,
     Entries,
-    Head,
     unread_results,
     update,
 )
@@ -106,11 +107,11 @@ class Checkpoints:
         if stop is not None and not stop.value:     # a pool polls before a retry, not after a wait
             self.control.stop(Cause.CANCELLED)
         try:
-            head = Head.decode(item.value) if item else Head()
-            parts = list(self.message.client.kv_list(self.keys.parts_prefix)) if head.parts else []
-            if head.parts:      # if the lease still holds, nobody has changed the parts
+            stored = perform(self.message.client, lambda _: stepreader.read_steps(self.keys, item))
+            head, parts = stored
+            if head.parts:      # they were read without the condition `leased`, so check it now
                 self.request([{"get": self.keys.inbox}])
-            entries = head.entries(parts)
+            entries = stored.entries()
         except ValueError as error:
             self.fail(TaskError(f"the stored steps cannot be read ({error}): to run all steps "
                                 f"again, delete the key {self.keys.steps} and redrive the job"))

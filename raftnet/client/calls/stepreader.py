@@ -1,0 +1,74 @@
+"""Reads a workflow's stored steps from the cluster. values/storedsteps.py has their format.
+
+Large steps take several requests: one for the *head*, and further ones for the *parts* that the
+head counts. Meanwhile, the running job may append parts, or delete them and write other ones. The
+result is always the steps of one moment.
+"""
+
+from typing import NamedTuple
+
+from raftnet.client.calls import keys
+from raftnet.client.calls.keylisting import KeyRow, list_keys
+from raftnet.client.calls.steps import Steps
+from raftnet.client.values.checks import to_bytes
+from raftnet.client.values.messages import KeyItem
+from raftnet.client.values.storedsteps import Entries, Head, unread_children
+from raftnet.wire.reservedkeys import JobKeys
+
+
+class StoredSteps(NamedTuple):
+    """A head and its parts."""
+
+    head: Head
+    parts: list[KeyRow]
+
+    def entries(self) -> Entries:
+        """Return the entries by name. Raises ValueError if the steps are damaged."""
+        return self.head.entries(self.parts)
+
+
+def read_steps(job: JobKeys, head_item: KeyItem | None,
+               local: str | None = None) -> Steps[StoredSteps]:
+    """Return a job's steps, given its key `job.steps` as the caller has read it. Small steps need
+    no request. Raises ValueError if the head is damaged."""
+    while head_item is not None:
+        head = Head.decode(head_item.value)
+        if not head.parts:
+            return StoredSteps(head, [])
+        stored = StoredSteps(head, (yield from list_keys(job.parts_prefix, local)))
+        if _are_parts_older(job, stored, head_item.version):
+            return stored
+        newest_item = yield keys.get(job.steps, local)
+        if newest_item is not None and newest_item.version == head_item.version:
+            return stored       # the parts were only renewed, or one of them is lost
+        head_item = newest_item
+    return StoredSteps(Head(), [])
+
+
+def _are_parts_older(job: JobKeys, stored: StoredSteps, head_version: int) -> bool:
+    """Return whether each part that the head counts was written before the head. That proves that
+    they belong together, because a job writes its parts first and versions only rise."""
+    older_keys = {key for key, version, _ in stored.parts if version < head_version}
+    return all(to_bytes(job.part(number)) in older_keys for number in range(stored.head.parts))
+
+
+def read_small_steps(job: JobKeys) -> Steps[Entries | None]:
+    """Return a job's entries with one request. They are empty if the job has parts, and None if it
+    has no steps. Raises ValueError if the steps are damaged."""
+    head_item = yield keys.get(job.steps, None)
+    if head_item is None:
+        return None
+    head = Head.decode(head_item.value)
+    if head.parts:
+        return {}
+    return head.entries([])
+
+
+def read_unread_children(job: JobKeys, head_item: KeyItem | None) -> Steps[list[JobKeys]]:
+    """Return the children whose results the job has yet to read. A job with damaged steps has
+    none, because it cannot read any result either."""
+    try:
+        stored = yield from read_steps(job, head_item)
+        return unread_children(stored.entries())
+    except (ValueError, LookupError, TypeError, RecursionError):
+        return []
