@@ -7,7 +7,6 @@ from typing import Any, NamedTuple
 
 from raftnet.client import Client, MalformedError, RefusedError
 from raftnet.client.core.logs import warn
-from raftnet.client.storedschedules import stored_schedule
 from raftnet.client.values.checks import queue_name
 from raftnet.client.values.settings import setting_values
 from raftnet.client.values.times import Time
@@ -157,5 +156,5 @@ class Deployment:
 
 
 def _owner_of(client: Client, queue: str, name: str) -> object:
-    found = stored_schedule(client, queue, name)
+    found = skipmissed.stored_schedule(client, queue, name)
     return (found and read_body(found.message) or {}).get(_OWNER)

@@ -8,13 +8,16 @@ import contextlib
 import logging
 from typing import Any
 
-from raftnet.client import LeasedMessage, RefusedError
+from raftnet.client import Client, LeasedMessage, RefusedError
+from raftnet.client.calls import schedules
 from raftnet.client.core.logs import NAME
-from raftnet.client.storedschedules import stored_schedule
+from raftnet.client.running import perform
+from raftnet.client.values.checks import queue_name
 from raftnet.tasks.calls import dumps, read_body
 from raftnet.tasks.delivery.conditional import digest
 from raftnet.tasks.workflows.checkpoints import DAY_S, Checkpoints
 from raftnet.wire import reservedkeys
+from raftnet.wire.schedules import Schedule
 
 FIELD = "raftnet_skip_missed"       # the schedule's name
 _SUCCESSORS_MAX = 20                # to look at; other jobs may share the schedule's group
@@ -26,6 +29,11 @@ def tick_of(body: dict[str, Any]) -> int | None:
     if text.isascii() and text.isdigit() and len(text) < 20:
         return int(text)
     return None
+
+
+def stored_schedule(client: Client, queue: str, name: str) -> Schedule | None:
+    """Return a schedule with its message, which Client.schedules leaves out."""
+    return perform(client, lambda _: schedules.get(queue_name(queue), name))
 
 
 def skip_if_outdated(store: Checkpoints, name: str, tick: int) -> None:

@@ -5,83 +5,64 @@ is read from the leader's own state, and less often if that takes long.
 """
 
 import asyncio
-import time
+from functools import partial
 from math import inf
+from typing import NamedTuple
 from weakref import WeakKeyDictionary
 
 from raftnet.client import Schedule
 from raftnet.client.aio.client import AsyncClient
 from raftnet.client.calls.topics import as_text
 from raftnet.client.values.checks import COUNT_MAX, to_bytes
-from raftnet.errors import RaftnetError
 from raftnet.report.jsonforms import Object
 from raftnet.web.api import answers
 from raftnet.web.api.call import Call
 from raftnet.web.api.parameters import short
 from raftnet.web.api.routes import Parameter, Route
 from raftnet.web.http.messages import Problem, Response
+from raftnet.web.observer.sharedread import SharedRead
 from raftnet.web.page.jobs import lateness_s, schedule_row
 from raftnet.web.page.queues import link_to, path_of
 from raftnet.web.page.routing import number_up_to, stream_of
 from raftnet.web.page.stream import Stream
 
 SHOWN = 100                 # schedules per page
-_FRESH_S = 0.9              # a little less than the time between two requests of a dashboard
-_REST = 20                  # the pause after a listing, as a multiple of its duration
-_REST_MAX_S = 5.0
+_REST_MAX_S = 5.0           # the longest pause after a slow listing
 _READ_S = 10.0              # after this time, a leader counts as unreachable
 _WAIT_S = 2.0               # for one shard of a store, so that it does not delay the others
 
 
-class _Listing:
+class _Listing(NamedTuple):
     """The schedules of one cluster. `schedules` is None if they could not be read."""
 
-    def __init__(self) -> None:
-        self.schedules: list[Schedule] | None = None
-        self.late_max_s = 0.0
-        self._reading: asyncio.Task[None] | None = None
-        self._fresh_until = -inf
-
-    async def refresh(self, stream: Stream, client: AsyncClient, wait_s: float | None) -> None:
-        """Read the schedules, unless that was done a moment ago. After `wait_s`, the read continues
-        in the background."""
-        if self._reading is None and time.monotonic() >= self._fresh_until:
-            self._reading = asyncio.create_task(self._try(stream, client))
-        if self._reading is not None:
-            for done in (await asyncio.wait([self._reading], timeout=wait_s))[0]:
-                done.result()
-
-    async def _try(self, stream: Stream, client: AsyncClient) -> None:
-        try:
-            await self._read(stream, client)
-        except (Problem, RaftnetError, TimeoutError):
-            self.schedules, self._fresh_until = None, time.monotonic() + _FRESH_S
-        finally:
-            self._reading = None
-
-    async def _read(self, stream: Stream, client: AsyncClient) -> None:
-        leader = await stream.leader()
-        told = stream.report and stream.report.leader
-        numbers, began = told.numbers if told else {}, time.monotonic()
-        async with asyncio.timeout(_READ_S):
-            # Nodes that are too old for schedules count none.
-            is_empty = told and not numbers.get("schedules")
-            self.schedules = [] if is_empty else await client.schedules(None, leader)
-        self.late_max_s = numbers.get("schedule_late_ms", 0) / 1000
-        now = time.monotonic()
-        self._fresh_until = max(began + _FRESH_S, now + min(_REST * (now - began), _REST_MAX_S))
+    schedules: list[Schedule] | None
+    late_max_s: float = 0.0
 
 
-_LISTINGS: WeakKeyDictionary[Stream, _Listing] = WeakKeyDictionary()
+_READS: WeakKeyDictionary[Stream, SharedRead[_Listing]] = WeakKeyDictionary()
 
 
 async def _listing(call: Call, shard: int) -> _Listing:
     """Return a recent listing of a shard, or with 0 of an unsharded cluster."""
     service = shard and await call.service.shards.get(shard) or call.service
     assert service.page is not None
-    listing = _LISTINGS.setdefault(service.page, _Listing())
-    await listing.refresh(service.page, service.client, _WAIT_S if shard else None)
+    shared = _READS.setdefault(service.page, SharedRead(_READ_S, _REST_MAX_S))
+    listing = await shared.get(partial(_read, service.page, service.client),
+                               _WAIT_S if shard else inf)
+    if isinstance(listing, str):
+        return _Listing(None)
     return listing
+
+
+async def _read(stream: Stream, client: AsyncClient) -> _Listing:
+    leader = await stream.leader()
+    status = stream.report and stream.report.leader
+    if not status:
+        return _Listing(await client.schedules(None, leader))
+    late_max_s = status.numbers.get("schedule_late_ms", 0) / 1000
+    if not status.numbers.get("schedules"):     # nodes that are too old for schedules count none
+        return _Listing([], late_max_s)
+    return _Listing(await client.schedules(None, leader), late_max_s)
 
 
 def schedules_object(listings: dict[int, _Listing], find: str, only_late: bool,

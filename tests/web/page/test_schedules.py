@@ -9,6 +9,7 @@ from unittest import mock
 from raftnet.client import Schedule
 from raftnet.errors import NoAnswerError
 from raftnet.web.http.messages import Problem
+from raftnet.web.observer import sharedread
 from raftnet.web.page import schedules
 
 FAR_S = 2**40
@@ -27,8 +28,7 @@ def service_with(*found, late_ms=0):
 class SchedulesTest(unittest.IsolatedAsyncioTestCase):
     def setUp(self):
         self.now_s = 0.0
-        self.enterContext(mock.patch.object(schedules, "time", SimpleNamespace(
-            monotonic=lambda: self.now_s)))
+        self.enterContext(mock.patch.object(sharedread, "clock", lambda: self.now_s))
 
     async def get(self, service, **given):
         response = await schedules.get_schedules(SimpleNamespace(service=service, given=given))
