@@ -14,7 +14,7 @@ from raftnet.client import Client, ErrorCode, JobError, LeasedMessage
 from raftnet.client.core.logs import warn
 from raftnet.client.values.checks import milliseconds
 from raftnet.client.values.endings import reason_of
-from raftnet.client.workers.attempts import NO_SUCH_TASK, Policy
+from raftnet.client.workers.attempts import Policy
 from raftnet.client.workers.loops import in_thread
 from raftnet.errors import MalformedError, RefusedError
 from raftnet.tasks import sending
@@ -42,6 +42,7 @@ from raftnet.tasks.integrations.records import (
 )
 from raftnet.tasks.policies import PolicyOptions, limit_of, policy_of
 from raftnet.tasks.running import builtin
+from raftnet.tasks.running.retrying import unknown_task_error
 from raftnet.tasks.serialization import values
 from raftnet.tasks.workflows.checkpoints import DELAY_MAX_S
 from raftnet.wire.reservedkeys import JobKeys
@@ -141,7 +142,7 @@ class Backend(BaseTaskBackend):
     def task_of(self, queue: str, record: Record) -> Any:
         """Return the Django task that a message names, with the options of its enqueue."""
         if (task := self.find(record["task"])) is None:
-            raise LookupError(f"{NO_SUCH_TASK}{record['task']!r:.200}")
+            raise unknown_task_error(f"{record['task']!r:.200}")
         return task.using(backend=self.alias, queue_name=queue, priority=record["priority"],
                           run_after=datetime_of(record["run_after"]))
 

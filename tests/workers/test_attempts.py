@@ -24,6 +24,8 @@ TABLE = [(Cause.RETURNED, None, ("ack", 0), None),
          (Cause.CANCELLED, ValueError(), ("release", 60), None),
          (Cause.SOFT_LIMIT, SoftTimeLimit(), BACKOFF, DEAD),
          (Cause.LOST, None, AT_ONCE, None),
+         (Cause.UNKNOWN_TASK, LookupError(), BACKOFF, None),
+         (Cause.RELEASED_ITSELF, None, FREE, None),
          (Cause.NOT_STARTED, None, FREE, None)]
 
 

@@ -12,16 +12,16 @@ from raftnet.client.values.endings import (
 )
 
 CRASH = "the worker process "       # the start of a crash's reason, in all releases
-NO_SUCH_TASK = "this worker has no task "       # the start of a LookupError's text
 _DOUBLINGS_MAX = 63
 
 
 class Cause(enum.Enum):
-    """Why an attempt has ended. Pools send the values to workers, so they must not change."""
+    """Why an attempt has ended. A pool and its workers exchange the values, so they must not
+    change."""
 
     RETURNED = 1
     RAISED = 2
-    UNABLE = 3          # an exception that is not the task's fault, such as an unknown task
+    UNABLE = 3          # an exception that is not the task's fault, such as a wrong argument
     CRASHED = 4
     TIME_LIMIT = 5
     SHUTDOWN = 6
@@ -32,6 +32,8 @@ class Cause(enum.Enum):
     SOFT_LIMIT = 11
     LOST = 12           # its lease
     BESIDE_CANCELLED = 13
+    UNKNOWN_TASK = 14
+    RELEASED_ITSELF = 15        # to continue later, as a waiting workflow does
 
 
 class Policy(NamedTuple):
@@ -50,7 +52,8 @@ class Policy(NamedTuple):
 
 DEFAULT_POLICY = Policy()
 FOR_POOL = 6        # the number of fields that a worker sends to its pool
-_FINAL = {Cause.RETURNED: ACK, Cause.CANCELLED: CANCELLED, Cause.NOT_STARTED: Ending("release")}
+_FINAL = {Cause.RETURNED: ACK, Cause.CANCELLED: CANCELLED, Cause.NOT_STARTED: Ending("release"),
+          Cause.RELEASED_ITSELF: Ending("release")}
 _FIXED = {
     Cause.TIME_LIMIT: Ending("nack", None, "time limit"),
     Cause.SHUTDOWN: Ending("nack", 0.0, "the pool stopped before the job finished"),

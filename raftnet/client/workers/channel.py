@@ -34,11 +34,12 @@ from raftnet.wire.queueresults import Outcome
 #   2  commit 05513d5: Logged, EXITED, Described, Deployed, Imported, and a task's name in STARTED
 #   3  Stop, Aborted, Usage, Retried, a Policy in STARTED, and the longer SUCCEEDED; the pool, not
 #      the worker, times async jobs
-VERSION = 3
+#   4  Failed replaces Finished and Retried
+VERSION = 4
 PROBE = "probe"             # asks a process with async jobs for a Blocker
 STARTED = 0                 # the function is being called
 STARTED_ASYNC = 1           # the same, for a job that can be cancelled
-SUCCEEDED = 2               # short for Finished with ACK
+SUCCEEDED = 2               # the function has returned
 EXITED = 3                  # the same, but the function called sys.exit(0)
 _LENGTH = struct.Struct(">Q")
 _WATCH_S = 0.05
@@ -122,8 +123,21 @@ class Settled(NamedTuple):
     outcome: Outcome
 
 
+class Failed(NamedTuple):
+    """The function has raised an exception, or has exceeded its time limit.
+
+    The cause travels beside the ending, because running pools of older releases unpickle an Ending
+    with exactly three fields."""
+
+    delivery: int
+    cause: Cause
+    ending: Ending
+    trace: str          # empty if the function has chosen its ending, or was stopped
+    is_retry: bool      # it has raised Retry from the exception in `trace`
+
+
 class Finished(NamedTuple):
-    """The function has returned or raised an exception. Only a job can have a result."""
+    """Before version 4: the function has returned or raised an exception."""
 
     delivery: int
     ending: Ending
@@ -132,7 +146,7 @@ class Finished(NamedTuple):
 
 
 class Retried(Finished):
-    """The function has raised Retry from another exception, whose traceback this has."""
+    """In version 3: the function has raised Retry from the exception in `trace`."""
 
 
 class Logged(NamedTuple):

@@ -15,7 +15,7 @@ class Control:
     `interrupt` delivers them (interrupting.py, asyncstop.py); a job in a thread has none."""
 
     policy = DEFAULT_POLICY
-    is_own_fault = False        # the task's function has raised the exception
+    exception_cause = Cause.UNABLE      # where the job's exception came from; set by its Run
     was_interrupted = False     # a cancel or soft limit has raised its exception in a plain job
     has_run = True              # false if the message was settled without a call of its task
     pool_wakes_parents = False  # so a child of a gather may leave its acknowledgement to the pool
@@ -38,6 +38,11 @@ class Control:
     def forced(self) -> Cause | None:
         """The cause that decides the ending, whichever exception the job raises."""
         return next(filter(self.causes.__contains__, (Cause.CANCELLED, Cause.TIME_LIMIT)), None)
+
+    @property
+    def cause(self) -> Cause:
+        """Why the attempt has ended, if the job has failed or was stopped."""
+        return self.forced or self.exception_cause
 
     @property
     def is_undisturbed(self) -> bool:
@@ -68,8 +73,7 @@ class Control:
         """Return how to settle the message of a job that has failed or was stopped."""
         if self.ending_without_start is not None and self.forced is not Cause.CANCELLED:
             return self.ending_without_start
-        cause = self.forced or (Cause.RAISED if self.is_own_fault else Cause.UNABLE)
-        ending = ending_of(cause, error, self.policy, message.deliveries, message.delivery,
+        ending = ending_of(self.cause, error, self.policy, message.deliveries, message.delivery,
                            self.forgiven)
         if ending.verb == "nack" and ending.delay_s is None:
             return ending._replace(delay_s=self.queue_backoff_s)

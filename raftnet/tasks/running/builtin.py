@@ -6,11 +6,12 @@ from typing import Any
 
 from raftnet.client import LeasedMessage, RaftnetError, Reject
 from raftnet.client.core.logs import warn
-from raftnet.client.workers.attempts import CRASH, NO_SUCH_TASK, Cause, ending_of
+from raftnet.client.workers.attempts import CRASH, Cause, ending_of
 from raftnet.client.workers.failures import NOTICE
 from raftnet.client.workers.interrupting import interruptibly
 from raftnet.tasks.calls import checked_fields
 from raftnet.tasks.delivery.oncommit import TIMER, promote_committed
+from raftnet.tasks.running.retrying import unknown_task_error
 from raftnet.tasks.running.run import Definition, Owner, Run, is_async
 from raftnet.tasks.serialization.signatures import UNTYPED
 
@@ -27,7 +28,7 @@ def run_of(message: LeasedMessage, body: dict[str, Any], app: Owner,
         return _FailureRun(message, body, app, known)
     if body["task"] == TIMER:
         return _TimerRun(message, body, app)
-    return unable_run(message, body, app, LookupError(f"{NO_SUCH_TASK}{body['task']!r:.100}"))
+    return unable_run(message, body, app, unknown_task_error(f"{body['task']!r:.100}"))
 
 
 def unable_run(message: LeasedMessage, body: dict[str, Any], app: Owner, error: Exception) -> Run:

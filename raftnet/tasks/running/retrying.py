@@ -15,6 +15,19 @@ from raftnet.tasks.workflows.checkpoints import DAY_S
 from raftnet.wire.reservedkeys import JobKeys
 
 _DOUBLINGS_MAX = 63
+_UNKNOWN_TASK_MARK = "raftnet_unknown_task"
+
+
+def unknown_task_error(quoted_name: str) -> LookupError:
+    """Return the error for a message whose task this worker does not have. It has a mark instead of
+    a class of its own, because reasons and Django's records name the class."""
+    error = LookupError(f"this worker has no task {quoted_name}")
+    setattr(error, _UNKNOWN_TASK_MARK, True)
+    return error
+
+
+def is_unknown_task(error: BaseException) -> bool:
+    return type(error) is LookupError and hasattr(error, _UNKNOWN_TASK_MARK)
 
 
 def ending_without_start(message: LeasedMessage, error: BaseException) -> Ending | None:

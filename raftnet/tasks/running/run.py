@@ -414,9 +414,7 @@ class Run:
         know. Otherwise, and if a request fails here, the pool does."""
         message = self.message
         is_unstarted = self.is_unable or wrappers.is_refused_call(self.task.function, error)
-        self.control.is_own_fault = not (
-            is_unstarted or self.is_preparing
-            or error is self.store.failure or error is self._fault)
+        self.control.exception_cause = self._cause_of(error, is_unstarted)
         if message.settled or is_clean_exit(error):
             return
         if self._commits is not None:
@@ -441,6 +439,16 @@ class Run:
             outcome = (failures.settle_now if self.task.on_failure else settle)(message, ending)
             if outcome == Outcome.DEAD_LETTERED and self._parent:
                 children.wake(message, message.client.execute(children.take_request(message))[0])
+
+    def _cause_of(self, error: BaseException, is_unstarted: bool) -> Cause:
+        """Return where an exception came from. Only RAISED uses one of the task's retries."""
+        if isinstance(error, _Shutdown):
+            return Cause.SHUTDOWN
+        if is_unstarted and retrying.is_unknown_task(error):
+            return Cause.UNKNOWN_TASK
+        if is_unstarted or self.is_preparing or error is self.store.failure or error is self._fault:
+            return Cause.UNABLE
+        return Cause.RAISED
 
     def _forgive_earlier_attempts(self) -> None:
         """Count a workflow's retries and backoff from its last stored step. The entries are read

@@ -39,8 +39,6 @@ from raftnet.client.workers.core.stopping import Stopping
 from raftnet.client.workers.core.suspects import Suspects
 from raftnet.wire.queueresults import Outcome
 
-_TIME_LIMIT = ending_of(Cause.TIME_LIMIT).reason
-
 
 class PoolCore:
     """The jobs and workers of one run of a pool."""
@@ -142,7 +140,8 @@ class PoolCore:
             self.jobs.move(job, None)
             self.leasing.wake_at = now
         else:
-            job.ending = ending_of(Cause.CANCELLED if job.is_cancelled else Cause.NOT_STARTED)
+            job.cause = Cause.CANCELLED if job.is_cancelled else Cause.NOT_STARTED
+            job.ending = ending_of(job.cause)
             self._batching.add(job, now)
 
     def _free_worker(self) -> Worker | None:
@@ -199,16 +198,20 @@ class PoolCore:
 
     def settled_itself(self, job: Job, ending: Ending, outcome: Outcome) -> None:
         job.ending, job.outcome = ending, outcome
+        if ending.verb == "release" and not ending.reason:      # a failure always has a reason
+            job.cause = Cause.RELEASED_ITSELF
         job.message.note_end()
 
     def finished(self, worker: Worker, job: Job, now: float, ending: Ending = ACK, trace: str = "",
-                 result: JobResult | None = None, has_exited: bool = False) -> None:
+                 result: JobResult | None = None, has_exited: bool = False,
+                 cause: Cause = Cause.RETURNED) -> None:
         """The function has ended. With `has_exited`, it has called sys.exit(0)."""
         job.trace = trace
-        job.is_requested = not trace and ending.reason != _TIME_LIMIT and ending.verb != "release"
+        job.is_requested = not trace and cause is not Cause.TIME_LIMIT and ending.verb != "release"
         if has_exited and (self.is_stopping or job.is_cancelled):       # it may have noticed that
-            ending = _ending(job, Cause.INTERRUPTED)
-        self._end(worker, job, ending, result, now)
+            cause = Cause.INTERRUPTED
+            ending = job.ending_for(cause)
+        self._end(worker, job, cause, ending, result, now)
         if not worker.jobs_left:
             self.retire(worker)
 
@@ -224,24 +227,30 @@ class PoolCore:
                 if job.is_cancelled:
                     self._drop(job, now)
             else:
-                cause = job.stopped_for if worker.is_killed else None
-                self._end(worker, job, _ending(job, cause or Cause.CRASHED, how), None, now)
+                cause = Cause.CRASHED
+                if worker.is_killed and job.stopped_for is not None:
+                    cause = job.stopped_for
+                self._end(worker, job, cause, job.ending_for(cause, how), None, now)
 
-    def _end(self, worker: Worker, job: Job, ending: Ending, result: JobResult | None,
-             now: float) -> None:
+    def _end(self, worker: Worker, job: Job, cause: Cause, ending: Ending,
+             result: JobResult | None, now: float) -> None:
         assert job.started is not None
         del worker.jobs[job.message.delivery]
         if job.crashes or job.is_cancelled:
             worker.suspects.discard(job)
             worker.closed_by.discard(job)
         if job.is_cancelled and ending != ACK:
-            ending = ending_of(Cause.CANCELLED)
+            cause = Cause.CANCELLED
+            ending = ending_of(cause)
         job.duration_s = now - job.started
         self.ended, self.busy_s = self.ended + 1, self.busy_s + job.duration_s
         if self.settings.adapts:
             self.prefetching.finished(job, now)
         if job.outcome is None:
             job.ending, job.result = ending, result
+            job.cause = cause
+        elif job.cause is None and job.ending == ending:
+            job.cause = cause       # the worker has sent this ending itself
         self._batching.add(job, now)
 
     # --- events from the cluster
@@ -296,7 +305,3 @@ class PoolCore:
 
     def _worker_of(self, job: Job) -> Worker | None:
         return next((each for each in self.workers if job.message.delivery in each.jobs), None)
-
-
-def _ending(job: Job, cause: Cause, error: Exception | None = None) -> Ending:
-    return ending_of(cause, error, job.policy, job.message.deliveries, job.message.delivery)

@@ -10,7 +10,7 @@ from typing import Protocol
 from raftnet.client.values.endings import ACK, Ending
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.values.results import JobResult
-from raftnet.client.workers.attempts import DEFAULT_POLICY, Cause, Policy
+from raftnet.client.workers.attempts import DEFAULT_POLICY, Cause, Policy, ending_of
 from raftnet.wire.queueresults import Outcome
 
 
@@ -93,6 +93,7 @@ class Job:
     started: float | None = None
     duration_s: float = 0.0
     ending: Ending | None = None
+    cause: Cause | None = None          # why it has this ending, if the pool knows
     is_requested: bool = False          # the function chose its ending, and did not fail
     result: JobResult | None = None
     is_child: bool = False              # of a gather, whose parent the pool may have to wake
@@ -102,6 +103,16 @@ class Job:
     @property
     def is_acknowledged(self) -> bool:
         return self.ending == ACK and self.outcome == Outcome.DONE
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether the message was released to continue later, and nothing went wrong."""
+        is_released = self.ending is not None and self.ending.verb == "release"
+        return is_released and self.cause in (Cause.RELEASED_ITSELF, Cause.NOT_STARTED)
+
+    def ending_for(self, cause: Cause, error: Exception | None = None) -> Ending:
+        """Return how to settle the message if the pool itself ends the attempt."""
+        return ending_of(cause, error, self.policy, self.message.deliveries, self.message.delivery)
 
 
 class Jobs:

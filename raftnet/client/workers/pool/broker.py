@@ -23,7 +23,7 @@ from raftnet.client.values.receipts import LeasedMessage, default_consumer, read
 from raftnet.client.values.results import JobResult
 from raftnet.client.values.statuses import check_status, is_too_old
 from raftnet.client.workers import failures
-from raftnet.client.workers.attempts import Cause, ending_of
+from raftnet.client.workers.attempts import Cause
 from raftnet.client.workers.core.actions import (
     Cancel,
     Describe,
@@ -222,8 +222,8 @@ class Broker:
                     await self._acknowledge([job])
             elif error.code == ErrorCode.FULL and (job := jobs[0]).is_child:
                 job.result, job.is_requested = None, False
-                job.ending = ending_of(Cause.UNABLE, error.with_traceback(None), job.policy,
-                                       job.message.deliveries, job.message.delivery)
+                job.cause = Cause.UNABLE
+                job.ending = job.ending_for(job.cause, error.with_traceback(None))
                 await self._give_back(job.ending, jobs)
             elif error.code == ErrorCode.FULL:
                 jobs[0].result = _FULL

@@ -8,7 +8,7 @@ from typing import Any
 
 from raftnet.client.values.results import JobResult
 from raftnet.client.workers import channel
-from raftnet.client.workers.attempts import Policy
+from raftnet.client.workers.attempts import Cause, Policy
 from raftnet.client.workers.core.actions import (
     Lease,
     Order,
@@ -88,9 +88,14 @@ class Driver:
         """Handle a report with a class, and return whether the core may have to act."""
         core, worker = self.core, process.worker
         job = worker.jobs.get(report.delivery)
-        if isinstance(report, channel.Finished) and job is not None:
-            core.finished(worker, job, now, report.ending, report.trace, report.result)
-            job.is_requested |= type(report) is channel.Retried
+        if isinstance(report, channel.Failed | channel.Finished) and job is not None:
+            if isinstance(report, channel.Failed):
+                core.finished(worker, job, now, report.ending, report.trace, cause=report.cause)
+                job.is_requested |= report.is_retry
+            else:       # the checkout was downgraded under this pool
+                core.finished(worker, job, now, report.ending, report.trace, report.result,
+                              cause=Cause.RAISED)
+                job.is_requested |= type(report) is channel.Retried
             if job.trace and self._stores_tracebacks:
                 self._tracebacks.add(job)
         elif isinstance(report, channel.Settled) and job is not None:
@@ -101,7 +106,7 @@ class Driver:
             process.pause(self._log.forward(report, job))
         elif isinstance(report, channel.Blocker):
             core.stopping.probed(worker, job)
-        return isinstance(report, (channel.Finished, channel.Blocker))
+        return isinstance(report, (channel.Failed, channel.Finished, channel.Blocker))
 
     def turn(self, due: float = -math.inf) -> None:
         """Carry out the core's actions. A timer passes its time, because it may run early."""

@@ -195,6 +195,6 @@ def _outcome(job: Job) -> str:
         return "lease expired"
     if job.outcome == Outcome.DEAD_LETTERED:
         return "dead-lettered"
-    if job.task and job.ending.verb == "release" and not job.ending.reason:
+    if job.task and job.is_waiting:
         return "waiting"        # the task has released its message, to continue later
     return "done" if job.ending.verb == "ack" else "retry"

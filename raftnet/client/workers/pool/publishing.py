@@ -20,7 +20,7 @@ from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.endings import ACK
 from raftnet.client.values.poolfigures import FUNCTION, UNKNOWN, failing
 from raftnet.client.values.receipts import default_consumer
-from raftnet.client.workers.attempts import NO_SUCH_TASK
+from raftnet.client.workers.attempts import Cause
 from raftnet.client.workers.core.core import PoolCore
 from raftnet.client.workers.core.jobs import Job
 from raftnet.client.workers.pool.cluster import Cluster
@@ -76,7 +76,7 @@ class Publisher:
             task, outcome = job.task, "done"
             if not (job.ending is ACK and job.outcome == _DONE and job.result is None):
                 outcome = outcome_of(job)
-                if job.ending and job.ending.reason.startswith(f"LookupError: {NO_SUCH_TASK}"):
+                if job.cause is Cause.UNKNOWN_TASK:
                     task = UNKNOWN
                 if outcome == "failed":
                     self._tally(queue, task).note_failure(job, self._clock())

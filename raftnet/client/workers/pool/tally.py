@@ -7,28 +7,28 @@ from typing import Any
 
 from raftnet.client.values.endings import CANCELLED
 from raftnet.client.values.poolfigures import EDGES_S, WINDOW_S, Period, kind_of
-from raftnet.client.workers.attempts import Cause, ending_of
+from raftnet.client.workers.attempts import Cause
 from raftnet.client.workers.core.jobs import Job
 from raftnet.wire.queueresults import Outcome
 
 _PERIOD_S, _PERIODS = 5, 14
 _HALF_HOUR_S = 1800
 _KINDS_MAX, _KINDS_PUBLISHED = 100, 3       # of reasons
-_SHUTDOWNS = ending_of(Cause.SHUTDOWN), ending_of(Cause.INTERRUPTED)
+_SHUTDOWNS = Cause.SHUTDOWN, Cause.INTERRUPTED
 
 
 def outcome_of(job: Job) -> str:
     """Return one of OUTCOMES for a job that has left the pool."""
     assert job.ending is not None
-    verb, _, reason = job.ending
+    verb = job.ending.verb
     if job.ending == CANCELLED or job.is_cancelled and not job.is_acknowledged:
         return "cancelled"
     if job.outcome == Outcome.DEAD_LETTERED:
         return "failed"
-    if job.outcome != Outcome.DONE or job.ending in _SHUTDOWNS:
+    if job.outcome != Outcome.DONE or verb == "nack" and job.cause in _SHUTDOWNS:
         return "interrupted"
     if verb == "release" and not job.trace:     # with one, the worker could not start the job
-        return "interrupted" if reason else "waiting"
+        return "waiting" if job.is_waiting else "interrupted"
     if verb == "ack":
         return "failed" if job.trace or job.result and job.result.failed else "done"
     return "retry" if verb == "nack" and job.is_requested else "failed"

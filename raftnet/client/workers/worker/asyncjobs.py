@@ -140,6 +140,7 @@ class AsyncJobs:
             error = found
         self._limited.pop(job.delivery, None)
         if job.whole_call is not None and job.whole_call.cancelled():
+            control.exception_cause = Cause.NOT_STARTED
             control.ending_without_start = ending_of(Cause.NOT_STARTED)
         if timer:
             timer.cancel()

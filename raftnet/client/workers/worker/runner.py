@@ -35,6 +35,7 @@ from raftnet.client.workers.channel import (
     SUCCEEDED,
     Aborted,
     Channel,
+    Failed,
     Finished,
     Loaded,
     Retried,
@@ -225,20 +226,30 @@ class Runner:
             if self._app is not None and control.forced is Cause.TIME_LIMIT:
                 self._app.note_aborted(self._app.describe(message)[0], message.id, message.queue,
                                        message.deliveries, report.ending.reason)
-            self._channel.send(report)
+            self._send_failure(report)
 
-    def _failure(self, message: LeasedMessage, error: BaseException | None) -> Finished:
+    def _send_failure(self, report: Failed) -> None:
+        """Send the report in a form that the pool's version understands."""
+        if self._startup.version >= 4:
+            self._channel.send(report)
+        elif self._startup.version == 3 and report.is_retry:
+            self._channel.send(Retried(report.delivery, report.ending, report.trace))
+        else:
+            self._channel.send(Finished(report.delivery, report.ending, report.trace))
+
+    def _failure(self, message: LeasedMessage, error: BaseException | None) -> Failed:
+        control = message._control
         if error is None:
-            return Finished(message.delivery, message._control.ending(message, None), "")
+            return Failed(message.delivery, control.cause, control.ending(message, None), "", False)
         _drop_frames(error, _OWN if self._app else TASK_CALLERS)
-        ending = message._control.ending(message, error)
+        ending = control.ending(message, error)
         _drop_frames(error, TASK_CALLERS)
         if type(error).__name__ == "BdbQuit":
             warn(isolation.DEBUGGING)
-        if ending == CANCELLED or message._control.ending_without_start:
+        if ending == CANCELLED or control.ending_without_start:
             has_trace = "Cancelled" not in type(error).__name__
         else:
             has_trace = has_failed(error) and ending.verb != "release"
-        is_retry = has_trace and self._is_newest and is_request(error)
+        is_retry = has_trace and is_request(error)
         trace = "".join(traceback.format_exception(error)) if has_trace else ""
-        return (Retried if is_retry else Finished)(message.delivery, ending, trace)
+        return Failed(message.delivery, control.cause, ending, trace, is_retry)
