@@ -1,8 +1,11 @@
 """Checkpoints: the stored steps of one job, and the transactions that need its lease.
 
+A job's stored state is a dict of *entries*: the result of each step, the deadline of each wait, and
+so on. docs/internals/workflows.md lists them. A *note* is a change to the entries that is not yet
+stored; the next write includes it.
+
 Every transaction has the condition `leased`, so a worker that has lost the lease can neither read
-nor write the entries. A failed transaction ends the run. docs/internals/workflows.md lists the
-entries.
+nor write the entries. A failed transaction ends the run.
 """
 
 import contextlib
@@ -22,11 +25,12 @@ from raftnet.client import (
     StateRefusedError,
     Status,
 )
-from raftnet.client.calls import stepreader
+from raftnet.client.calls.stepreader import StoredSteps, read_steps
 from raftnet.client.running import perform
 from raftnet.client.values.storedsteps import (
     VALUE_BYTES_MAX,
     Entries,
+    Head,
     unread_results,
     update,
 )
@@ -38,11 +42,16 @@ from raftnet.tasks.workflows.parts import Writer, put
 from raftnet.wire.reservedkeys import JobKeys
 
 DAY_S = 86_400
-DELAY_MAX_S = 30 * DAY_S
-RENEW_S = DAY_S         # keys that do not change are written again after so long
+DELAY_MAX_S = 30 * DAY_S        # the longest delay of a message
+RENEW_S = DAY_S         # a key that does not change is written again after this time, or it expires
 FULL_WAIT_S = 60.0      # how long a step's result waits for memory, before the step is repeated
-FORGIVEN = "earlier attempts"       # the entry that counts those before the last stored step
 _FULL_PAUSE_S = 0.5
+
+# The entry with the number of failed attempts before the last stored step. They count neither
+# towards the task's `retries` nor towards its backoff.
+FORGIVEN = "earlier attempts"
+WAITS = "waits"         # the entry that lists the waits of a suspended job
+
 _CLUSTER_LIMITS = ("keys_max", "dedup_ids_max", "kept_reply_bytes_max")     # not the job's fault
 
 
@@ -53,31 +62,31 @@ class TaskError(Reject):
 
 
 class Leaving(BaseException):
-    """Leaves a task's function, because the job must wait or a checkpoint has failed. It is no
-    Exception, so that `except Exception` does not catch it."""
+    """Leaves a task's function, because the job must wait or a checkpoint has failed. It does not
+    derive from Exception, so that the task's `except Exception` does not catch it."""
 
 
 class Conflict(Exception):
-    """The further condition of a transaction was false, so nothing was changed."""
+    """The condition `when` of a transaction was false, so nothing was changed."""
 
 
 class Checkpoints:
-    """The entries of one job, during one run. Any thread may use them. An entry is replaced, and
-    never changed in place.
+    """The entries of one job, during one run. Any thread may use them. To change an entry, replace
+    its value instead of modifying it in place."""
 
-    `failure` is the error with which the run ends, whatever the task catches."""
-
-    _writer: Writer         # once the entries are read
+    _writer: Writer         # exists once the entries are read
 
     def __init__(self, message: LeasedMessage, now: Callable[[], float]) -> None:
-        self.message, self.now, self.control = message, now, control_of(message)
+        self.message = message
+        self.now = now
+        self.control = control_of(message)
         self.keys = JobKeys(message.queue, message.id)
-        self.failure: Exception | None = None
-        self.inbox: KeyItem | None = None       # as it was last read
+        self.failure: Exception | None = None   # ends the run, even if the task catches it
+        self.inbox: KeyItem | None = None       # the job's inbox key, as it was last read
         self.lock = threading.RLock()
         self._entries: Entries | None = None
-        self._notes: list[Entries] = []         # changes that the next write includes
-        self._is_in_doubt = False               # a write may have been executed, or the lease lost
+        self._notes: list[Entries] = []
+        self._is_in_doubt = False       # a failed write may have been executed, or the lease lost
 
     @property
     def is_read(self) -> bool:
@@ -92,6 +101,8 @@ class Checkpoints:
     def has_notes(self) -> bool:
         return self.is_used and bool(self._notes)
 
+    # --- reading
+
     @property
     def entries(self) -> Entries:
         """The entries by name, which are read on first use."""
@@ -102,27 +113,38 @@ class Checkpoints:
         return self._entries
 
     def _read(self) -> Entries:
-        item, self.inbox, stop = self.request(
+        """Read the entries. The same transaction reads the inbox, and any request to cancel."""
+        head_item, self.inbox, stop_request = self.request(
             [{"get": self.keys.steps}, {"get": self.keys.inbox}, {"get": self.keys.stop}])
-        if stop is not None and not stop.value:     # a pool polls before a retry, not after a wait
+        # A pool looks for such requests before it starts a retry, but not when a wait has ended.
+        if stop_request is not None and not stop_request.value:
             self.control.stop(Cause.CANCELLED)
+
         try:
-            stored = perform(self.message.client, lambda _: stepreader.read_steps(self.keys, item))
-            head, parts = stored
-            if head.parts:      # they were read without the condition `leased`, so check it now
-                self.request([{"get": self.keys.inbox}])
+            stored = perform(self.message.client, lambda _: read_steps(self.keys, head_item))
+            if stored.head.parts:       # they were read without the condition `leased`
+                self._check_lease()
             entries = stored.entries()
         except ValueError as error:
             self.fail(TaskError(f"the stored steps cannot be read ({error}): to run all steps "
                                 f"again, delete the key {self.keys.steps} and redrive the job"))
-        if head.parts and self.now() - head.written > RENEW_S:
-            self.execute_all(put(key, value) for key, _, value in parts)
-            head = head._replace(written=int(self.now()))
+
+        head = self._renew_old_parts(stored)
         self._writer = Writer(self.keys, head, entries)
         if entries.get(FORGIVEN, 0) >= self.message.deliveries:     # a redrive has reset the count
             del entries[FORGIVEN]
             self._notes.append({FORGIVEN: None})
         return entries
+
+    def _check_lease(self) -> None:
+        self.request([{"get": self.keys.inbox}])        # any small operation will do
+
+    def _renew_old_parts(self, stored: StoredSteps) -> Head:
+        """Write old parts again so that they do not expire. Returns the head for the next write."""
+        if not stored.head.parts or self.now() - stored.head.written <= RENEW_S:
+            return stored.head
+        self.execute_all(put(key, value) for key, _, value in stored.parts)
+        return stored.head._replace(written=int(self.now()))
 
     # --- writing
 
@@ -132,131 +154,167 @@ class Checkpoints:
         self._notes.append(changes)
 
     def note_for_later_runs(self, changes: Entries) -> None:
-        """Add entries to the next write, if there is one. This never blocks."""
+        """Add changes to the next write, but not to this run's entries. This never blocks."""
         self._notes.append(changes)
-
-    def save(self, changes: Entries, *operations: Operation, when: Operation | None = None,
-             folds: bool = False) -> list[Any]:
-        """Store the changes in one transaction with these operations, and return their results.
-        Raises Conflict unless the condition `when` holds."""
-        with self.lock, self.guarded():
-            return self._write(changes, list(operations), when, folds)
 
     def record(self, changes: Entries) -> None:
         """Store the result of a step. If the nodes' memory is full, wait for room."""
         with self.lock, self.guarded():
-            if self.entries.get(FORGIVEN, 0) != self.message.deliveries - 1:
-                changes = changes | {FORGIVEN: self.message.deliveries - 1}
-            end = time.monotonic() + (0 if self.failure else FULL_WAIT_S)
+            earlier_attempts = self.message.deliveries - 1
+            if self.entries.get(FORGIVEN, 0) != earlier_attempts:
+                changes = changes | {FORGIVEN: earlier_attempts}
+
+            give_up_at = time.monotonic()
+            if not self.failure:
+                give_up_at += FULL_WAIT_S
             while True:
                 try:
-                    self._write(changes, [], None, False)
+                    self._write(changes, [])
                     return
                 except RefusedError as error:
-                    if error.code != ErrorCode.FULL or time.monotonic() >= end:
+                    if error.code != ErrorCode.FULL or time.monotonic() >= give_up_at:
                         raise
                 time.sleep(_FULL_PAUSE_S)
 
-    def flush(self, *operations: Operation, folds: bool = False) -> None:
-        """Try to store the notes. A refusal does not end the run."""
-        with self.lock, contextlib.suppress(Leaving), self.guarded():
-            if self.is_used and (operations or self._notes or folds and self._writer.can_fold):
-                try:
-                    self._write({}, list(operations), None, folds)
-                except RefusedError as error:
-                    if not _is_without_effect(error):
-                        raise
+    def save(self, changes: Entries, *operations: Operation, when: Operation | None = None,
+             folds: bool = False) -> list[Any]:
+        """Store the changes in one transaction with these operations, and return their results.
 
-    def _write(self, changes: Entries, operations: list[Operation], when: Operation | None,
-               folds: bool) -> list[Any]:
-        entries, notes = self.entries, self._notes[:]
-        if "waits" in entries:
-            changes = {"waits": None} | changes
-        together: Entries = {}
-        for name, entry in (item for some in [*notes, changes] for item in some.items()):
-            together.pop(name, None)
-            together[name] = entry
-        if together.get("waits") == entries.get("waits"):       # else parts grow with each wake-up
-            together.pop("waits", None)
-        plan = self._writer.plan(together, operations, self.now(), folds)
-        for operation in plan.ahead:
+        Raises Conflict unless the condition `when` holds. With `folds`, entries that are stored in
+        parts move back into one key if they fit."""
+        with self.lock, self.guarded():
+            return self._write(changes, list(operations), when, folds)
+
+    def flush(self, *operations: Operation, folds: bool = False) -> None:
+        """Try to store the notes, as `save` does. A refusal does not end the run."""
+        with self.lock, contextlib.suppress(Leaving), self.guarded():
+            if not self.is_used:
+                return
+            would_fold = folds and self._writer.can_fold
+            if not (operations or self._notes or would_fold):
+                return
+            try:
+                self._write({}, list(operations), folds=folds)
+            except RefusedError as error:
+                if not _is_without_effect(error):
+                    raise
+
+    def _write(self, changes: Entries, operations: list[Operation], when: Operation | None = None,
+               folds: bool = False) -> list[Any]:
+        """Store the notes and the changes together with the operations, and return the results of
+        the operations."""
+        entries = self.entries
+        notes = self._notes.copy()      # another thread may add notes meanwhile
+        if WAITS in entries:            # the job has woken up, so that list is out of date
+            changes = {WAITS: None} | changes
+        all_changes = _combine([*notes, changes])
+        if all_changes.get(WAITS) == entries.get(WAITS):
+            all_changes.pop(WAITS, None)        # or the parts would grow with each wake-up
+
+        plan = self._writer.plan(all_changes, operations, self.now(), folds)
+        for operation in plan.early_puts:
             self.request([operation])
-        found = self.request([*operations, *plan.operations], when)
+        results = self.request([*operations, *plan.operations], when)
+
         self._writer.commit(plan)
         update(entries, changes)
         del self._notes[:len(notes)]
-        return found[:len(operations)]
+        return results[:len(operations)]
 
     def deletes(self) -> list[Operation]:
-        """Return the operations that delete the entries, and the results that they refer to."""
-        return [{"delete": self.keys.steps}, *self._writer.deletes(),
-                *({"delete": key} for key in unread_results(self.entries))]
+        """Return the operations that delete the entries, and the unread results of children."""
+        operations: list[Operation] = [{"delete": self.keys.steps}]
+        operations += self._writer.delete_parts()
+        operations += [{"delete": key} for key in unread_results(self.entries)]
+        return operations
 
     # --- requests
 
     def execute(self, operations: list[Operation], when: Operation | None = None) -> list[Any]:
-        """Run a transaction, if the job still has its lease."""
+        """Run a transaction, if the job still has its lease. A failure ends the run."""
         with self.guarded():
             return self.request(operations, when)
 
     def execute_all(self, operations: Iterable[Operation]) -> None:
         """Run any number of puts and deletes, in several transactions if necessary."""
         batch: list[Operation] = []
-        size = 0
+        batch_bytes = 0
         for operation in operations:
-            more = len(operation.get("value", b""))
-            if len(batch) == OPERATIONS_MAX or size + more > VALUE_BYTES_MAX:
+            value_bytes = len(operation.get("value", b""))
+            if len(batch) == OPERATIONS_MAX or batch_bytes + value_bytes > VALUE_BYTES_MAX:
                 self.execute(batch)
-                batch, size = [], 0
+                batch = []
+                batch_bytes = 0
             batch.append(operation)
-            size += more
+            batch_bytes += value_bytes
         if batch:
             self.execute(batch)
 
     def request(self, operations: list[Operation], when: Operation | None = None) -> list[Any]:
-        """As `execute`, but raise the cluster's error. Call it inside `guarded`."""
+        """Run a transaction, if the job still has its lease. Unlike `execute`, this raises the
+        cluster's error, so call it inside `guarded`."""
         if self._is_in_doubt:
             raise Leaving
+        conditions: list[Operation] = [{"leased": self.message}]
+        if when:
+            conditions.append(when)
         try:
-            return self.message.client.execute(
-                operations, when=[{"leased": self.message}, *([when] if when else [])])
+            return self.message.client.execute(operations, when=conditions)
         except StateRefusedError as error:
             if error.status != Status.CONFLICT:
                 raise
-            if error.position:
+            if error.position:      # the false condition is `when`, not the lease at position 0
                 raise Conflict from None
         raise StateRefusedError(Status.STALE, "the job's lease has ended, so this run stops and "
                                 "stores nothing: raise --lease if workers often stall")
 
     @contextlib.contextmanager
     def guarded(self) -> Iterator[None]:
-        """End the run if a request fails. If it can never succeed, the job is rejected. An outage
-        only delays the requests, even after the soft limit."""
+        """End the run if a request inside this block fails. If the request can never succeed, the
+        job is rejected. An outage only delays the requests, even after the soft limit."""
         try:
             with outages.retrying_until(self.message, _is_stopped):
                 yield
         except RaftnetError as error:
-            self._is_in_doubt |= not _is_without_effect(error)
-            self.fail(TaskError(str(error)) if _is_final(error) else error)
+            if not _is_without_effect(error):
+                self._is_in_doubt = True
+            if _is_permanent(error):
+                self.fail(TaskError(str(error)))
+            self.fail(error)
 
     def fail(self, error: Exception) -> NoReturn:
-        """End the run with this error, unless it has an earlier one."""
-        self.failure = self.failure or error
+        """Leave the task's function. The run ends with this error, unless it has an earlier one."""
+        if not self.failure:
+            self.failure = error
         raise Leaving from error
 
 
+def _combine(changes_in_order: list[Entries]) -> Entries:
+    """Return one dict with the newest value of each entry, in the order of the last changes."""
+    combined: Entries = {}
+    for changes in changes_in_order:
+        for name, value in changes.items():
+            combined.pop(name, None)
+            combined[name] = value
+    return combined
+
+
 def _is_stopped(message: LeasedMessage) -> bool:
+    """Return whether the job has lost its lease, is cancelled, or is past its time limit."""
     return message.lost or control_of(message).forced is not None
 
 
-def _is_final(error: RaftnetError) -> bool:
-    return isinstance(error, MalformedError) or (
-        isinstance(error, RefusedError) and error.code == ErrorCode.TOO_LARGE
-        and error.limit not in _CLUSTER_LIMITS)
+def _is_permanent(error: RaftnetError) -> bool:
+    """Return whether a retry of the job would get the same error."""
+    if isinstance(error, RefusedError):
+        return error.code == ErrorCode.TOO_LARGE and error.limit not in _CLUSTER_LIMITS
+    return isinstance(error, MalformedError)
 
 
 def _is_without_effect(error: RaftnetError) -> bool:
-    """Return whether parallel steps can still be stored after this error."""
-    return isinstance(error, MalformedError) or isinstance(error, RefusedError) and (
-        error.code in (ErrorCode.TOO_LARGE, ErrorCode.FULL, ErrorCode.FORBIDDEN)
-        or error.status == Status.ABORTED)
+    """Return whether the failed request has certainly changed nothing, and the lease may still
+    hold. Parallel steps can then still be stored."""
+    if isinstance(error, RefusedError):
+        return (error.code in (ErrorCode.TOO_LARGE, ErrorCode.FULL, ErrorCode.FORBIDDEN)
+                or error.status == Status.ABORTED)
+    return isinstance(error, MalformedError)

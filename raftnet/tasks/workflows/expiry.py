@@ -7,5 +7,5 @@ def can_expire(store: Checkpoints) -> bool:
     """Return whether the job's message could expire if it went back to its queue."""
     message = store.message
     with store.guarded():
-        _, found = message.client.queue(message.queue).inspect(1, id=message.id, preview=1)
-    return any(listed.expires_ms for listed in found)
+        _, listing = message.client.queue(message.queue).inspect(1, id=message.id, preview=1)
+    return any(listed.expires_ms for listed in listing)

@@ -1,7 +1,9 @@
 """Writer: plans the puts that store a job's entries, in one key or in parts.
 
-Small entries are one JSON object, which each change rewrites. Larger ones become a text with a line
-for each change. Its end stays in the main key, and the rest moves to parts, which are written once.
+Small entries are one JSON object in the key `steps`, the *head*, which each change rewrites. That
+would be slow for large entries, so they become a text with one line of JSON for each write. The end
+of that text, the *tail*, stays in the head. The rest moves to *parts*, keys that are written once.
+To *fold* is to go back from parts to one key.
 """
 
 from typing import NamedTuple
@@ -19,75 +21,112 @@ from raftnet.wire.reservedkeys import JobKeys
 
 TOTAL_BYTES_MAX = 64 << 20
 WHOLE_BYTES = 16 << 10      # up to this size, there are no parts
-PART_BYTES_MIN = 4 << 10
+PART_BYTES_MIN = 4 << 10    # a shorter tail stays in the head
 _REQUEST_BYTES = 3 << 19    # of values and messages; a request has room for 2 MiB
+_SEPARATOR = b", "
+
+# By name, each entry as a member of a JSON object, followed by _SEPARATOR. None removes the entry.
+_Members = dict[str, bytes | None]
 
 
 class Plan(NamedTuple):
-    """Each operation of `ahead` is a transaction of its own, and has no effect on readers until
-    the transaction with `operations` succeeds."""
+    """The requests of one write, and the Writer's state after them."""
 
-    ahead: list[Operation]
-    operations: list[Operation]
+    # Parts that do not fit into the transaction. Each is sent alone, and readers ignore it until
+    # the transaction has written the head that counts it.
+    early_puts: list[Operation]
+    operations: list[Operation]     # for the transaction
     head: Head
-    pieces: dict[str, bytes | None]
+    changed_members: _Members
     size: int
 
 
 class Writer:
-    """The entries as the cluster has them. It changes only in `commit`."""
+    """Mirrors the entries that the cluster has. Only `commit` changes it."""
 
     def __init__(self, keys: JobKeys, head: Head, entries: Entries) -> None:
         self.head = head
         self._keys = keys
-        self._pieces = {name: _piece(name, entry) for name, entry in entries.items()}
-        self._size = sum(map(len, self._pieces.values()))
+        # Encoded once, so that a write need not encode the unchanged entries again.
+        self._members = {name: _encode_member(name, entry) for name, entry in entries.items()}
+        self._size = sum(map(len, self._members.values()))
         self._has_written = False
 
     @property
     def can_fold(self) -> bool:
-        """Whether there are parts, although one key would do."""
+        """Whether there are parts, although the entries would fit into one key."""
         return 0 < self.head.parts <= OPERATIONS_MAX and self._size <= VALUE_BYTES_MAX
 
     def plan(self, changes: Entries, others: list[Operation], now: float, folds: bool) -> Plan:
-        """Plan a write beside the `others`. If it `folds`, or is the run's first, it uses one key
-        if possible. Raises RefusedError if the entries are too large."""
-        pieces = {name: None if entry is None else _piece(name, entry)
-                  for name, entry in changes.items()}
-        size = self._size + sum(len(piece or b"") - len(self._pieces.get(name, b""))
-                                for name, piece in pieces.items())
+        """Plan a write that shares its transaction with the operations `others`.
+
+        Small entries use one key. So do larger ones that fit, if `folds` is true or this is the
+        run's first write. Raises RefusedError if the entries are too large."""
+        changed: _Members = {}
+        size = self._size
+        for name, entry in changes.items():
+            size -= len(self._members.get(name, b""))
+            if entry is None:
+                changed[name] = None
+            else:
+                member = _encode_member(name, entry)
+                changed[name] = member
+                size += len(member)
         check_size(size, TOTAL_BYTES_MAX, "the stored results of this job are")
-        room = _REQUEST_BYTES - sum(sum(map(len, each.get("messages", ()))) for each in others)
-        fits = size <= max(min(VALUE_BYTES_MAX, room), WHOLE_BYTES)
-        head, keys = self.head, self._keys
-        if (folds or not self._has_written or size <= WHOLE_BYTES) and fits and (
-                not head.parts or head.parts + len(others) <= OPERATIONS_MAX):
-            whole = self._whole(pieces)
-            return Plan([], [put(keys.steps, whole), *self.deletes()], Head(whole), pieces, size)
+
+        room = _REQUEST_BYTES - _message_bytes(others)
+        prefers_one_key = folds or not self._has_written or size <= WHOLE_BYTES
+        fits_one_key = size <= max(min(VALUE_BYTES_MAX, room), WHOLE_BYTES)
+        can_delete_parts = not self.head.parts or self.head.parts + len(others) <= OPERATIONS_MAX
+        if prefers_one_key and fits_one_key and can_delete_parts:
+            return self._plan_one_key(changed, size)
+        return self._plan_parts(changed, size, room, now)
+
+    def _plan_one_key(self, changed: _Members, size: int) -> Plan:
+        whole = self._encode_all(changed)
+        operations = [put(self._keys.steps, whole), *self.delete_parts()]
+        return Plan([], operations, Head(whole), changed, size)
+
+    def _plan_parts(self, changed: _Members, size: int, room: int, now: float) -> Plan:
+        """Append a line to the tail, and move a tail that has become long to new parts."""
+        head = self.head
         if head.parts:
-            text = head.tail + _joined([piece or _piece(name, None)
-                                        for name, piece in pieces.items()]) + b"\n"
-        else:
-            text, head = self._whole(pieces) + b"\n", Head(written=int(now))
-        starts = range(0, len(text), VALUE_BYTES_MAX) if len(text) >= PART_BYTES_MIN else ()
-        puts = [put(keys.part(number), text[at:at + VALUE_BYTES_MAX])
-                for number, at in enumerate(starts, head.parts)]
-        head = Head(b"" if puts else text, head.parts + len(puts), head.written)
-        ahead, along = (puts, []) if len(text) > room else ([], puts)
-        return Plan(ahead, [*along, put(keys.steps, head.encode())], head, pieces, size)
+            members = [member or _encode_member(name, None) for name, member in changed.items()]
+            text = head.tail + _json_object(members) + b"\n"
+        else:       # the first line has all entries
+            text = self._encode_all(changed) + b"\n"
+            head = Head(written=int(now))
+
+        part_puts: list[Operation] = []
+        tail = text
+        if len(text) >= PART_BYTES_MIN:
+            tail = b""
+            for start in range(0, len(text), VALUE_BYTES_MAX):
+                key = self._keys.part(head.parts + len(part_puts))
+                part_puts.append(put(key, text[start:start + VALUE_BYTES_MAX]))
+
+        head = Head(tail, head.parts + len(part_puts), head.written)
+        head_put = put(self._keys.steps, head.encode())
+        if len(text) > room:
+            return Plan(part_puts, [head_put], head, changed, size)
+        return Plan([], [*part_puts, head_put], head, changed, size)
 
     def commit(self, plan: Plan) -> None:
         """Note that the plan's operations have been executed."""
-        self.head, self._size, self._has_written = plan.head, plan.size, True
-        update(self._pieces, plan.pieces)
+        self.head = plan.head
+        self._size = plan.size
+        self._has_written = True
+        update(self._members, plan.changed_members)
 
-    def deletes(self) -> list[Operation]:
+    def delete_parts(self) -> list[Operation]:
         """Return the operations that delete all parts."""
         return [{"delete": self._keys.part(number)} for number in range(self.head.parts)]
 
-    def _whole(self, changed: dict[str, bytes | None]) -> bytes:
-        update(pieces := self._pieces.copy(), changed)
-        return _joined(list(pieces.values()))
+    def _encode_all(self, changed: _Members) -> bytes:
+        """Return the JSON object of all entries, after these changes."""
+        members = self._members.copy()
+        update(members, changed)
+        return _json_object(list(members.values()))
 
 
 def put(key: str | bytes, value: bytes) -> Operation:
@@ -95,16 +134,22 @@ def put(key: str | bytes, value: bytes) -> Operation:
     return {"put": key, "value": value, "ttl": KEPT_S}
 
 
-def check_size(size: int, most: int, subject: str) -> None:
-    """Raise RefusedError if data is too large to be stored."""
-    if size > most:
+def check_size(size: int, size_max: int, subject: str) -> None:
+    """Raise RefusedError if data is too large to be stored. `subject` ends with "is" or "are"."""
+    if size > size_max:
         raise RefusedError(ErrorCode.TOO_LARGE, f"{subject} too large: {size} bytes (maximum: "
-                           f"{most}); store the data elsewhere, and return its location")
+                           f"{size_max}); store the data elsewhere, and return its location")
 
 
-def _piece(name: str, entry: object) -> bytes:
-    return dumps({name: entry})[1:-1] + b", "
+def _message_bytes(operations: list[Operation]) -> int:
+    """Return the size of all messages that the operations enqueue."""
+    return sum(sum(map(len, operation.get("messages", ()))) for operation in operations)
 
 
-def _joined(pieces: list[bytes]) -> bytes:
-    return b"{%b}" % b"".join(pieces)[:-2]
+def _encode_member(name: str, entry: object) -> bytes:
+    without_braces = dumps({name: entry})[1:-1]
+    return without_braces + _SEPARATOR
+
+
+def _json_object(members: list[bytes]) -> bytes:
+    return b"{%b}" % b"".join(members).removesuffix(_SEPARATOR)
