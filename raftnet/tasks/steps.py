@@ -23,12 +23,13 @@ from raftnet.tasks.workflows.runstate import TIME, Step, enclosing
 
 Parameters = ParamSpec("Parameters")
 Result = TypeVar("Result")
-_NOTES = "notes "       # the prefix of an entry
+_NOTES = "notes "       # the prefix of the entry with the notes of a step's result
 
 
 def running() -> Run:
-    """Return the run of the task that is calling."""
-    if (run := active.get()) is not None:
+    """Return the run of the task that is calling. Raises RuntimeError outside a task."""
+    run = active.get()
+    if run is not None:
         return run
     if Run.in_process and threading.current_thread() is not threading.main_thread():
         raise RuntimeError("no task is running in this thread: call this from the task's own "
@@ -47,12 +48,15 @@ def current() -> RunningJob:
 def report(value: object) -> None:
     """Publish a JSON value of up to 1 KiB as `job.progress().value`. This never blocks or raises,
     and does nothing outside a job."""
-    if (run := active.get()) is None:
+    run = active.get()
+    if run is None:
         return
     with contextlib.suppress(Exception):
-        if len(data := dumps(value)) <= reporting.BYTES_MAX:
+        data = dumps(value)
+        if len(data) <= reporting.BYTES_MAX:
             run.reported = data
-            return run.connection.report(reporting.Report(run.message, data))
+            run.connection.report(reporting.Report(run.message, data))
+            return
     run.warn_once("report() ignores a value that is not JSON or exceeds 1 KiB: pass a number, or a "
                   "small dict of numbers and strings")
 
@@ -70,16 +74,16 @@ def then(*calls: Call[Any]) -> None:
 def checked_calls(calls: Iterable[Call[Any]]) -> list[Call[Any]]:
     """Return the calls with the job's headers. Raises TaskError if they cannot be enqueued."""
     try:
-        found = listed(calls)
+        call_list = listed(calls)
     except UniqueError as error:
         raise TaskError(str(error)) from None
     except RefusedError as error:
-        if error.limit != CALLS_LIMIT:      # from the task's own generator
+        if error.limit != CALLS_LIMIT:      # `calls` is a generator whose own request has failed
             raise
         raise TaskError(str(error)) from None
     run = running()
     inherited = headers.from_source(run.app.headers) | run.headers
-    return [call.with_headers(inherited) for call in found]
+    return [call.with_headers(inherited) for call in call_list]
 
 
 def step(name: str, function: Callable[Parameters, Result], /, *args: Parameters.args,
@@ -88,27 +92,32 @@ def step(name: str, function: Callable[Parameters, Result], /, *args: Parameters
     The function's return annotation restores its type."""
     run = running()
     with run.progress.named("step", name) as key:
-        annotation, mark = result_annotation(function), UNCOMMITTED + name
+        annotation = result_annotation(function)
+        uncommitted_key = UNCOMMITTED + name
         if key not in run.store.entries:
             _check_function("step", name, function)
             if run.needs_expiry:
                 run.read_expiry()
             run.before_step()
             with run.progress.step(key) as running_step:
-                with run.watching_commits(mark) as uncommitted:
+                with run.watching_commits(uncommitted_key) as needs_commit:
                     value = interruptibly(function, *args, **kwargs)
-                    changes = _changes(run, running_step, name, annotation, value)
-                run.store.record(changes | ({mark: True} if uncommitted else {}))
-        elif mark in run.store.entries:
-            run.fail_uncommitted(mark)
-        return _restored(name, annotation, run.store.entries, key)
+                    entries = _encode_result(run, running_step, name, annotation, value)
+                if needs_commit:
+                    entries[uncommitted_key] = True
+                run.store.record(entries)
+        elif uncommitted_key in run.store.entries:
+            run.fail_uncommitted(uncommitted_key)
+        # The first run decodes the stored result too, so that every run sees the same value.
+        return _decode_result(name, annotation, run.store.entries, key)
 
 
 async def astep(name: str, function: Callable[Parameters, Awaitable[Result]], /,
                 *args: Parameters.args, **kwargs: Parameters.kwargs) -> Result:
     """Await the function, and store its result as `step` does."""
     run = running()
-    scheduler, store = run.loops.scheduler(), run.store
+    scheduler = run.loops.scheduler()
+    store = run.store
     async with scheduler.calling("step", name) as key:
         annotation = result_annotation(function)
         await scheduler.turn(key)
@@ -119,49 +128,80 @@ async def astep(name: str, function: Callable[Parameters, Awaitable[Result]], /,
             run.before_step(is_async=True)
             async with scheduler.step(key) as running_step:
                 try:
-                    found = function(*args, **kwargs)
-                    value = await found if inspect.isawaitable(found) else found
+                    value: Any = function(*args, **kwargs)
+                    if inspect.isawaitable(value):
+                        value = await value
                 except BaseException:
-                    if TIME + key not in store.entries:     # its place in the order of a replay
-                        store.note_for_later_runs(run.progress.times(key, running_step.began))
+                    # The time entry gives a failed step its place in the order of a replay.
+                    if TIME + key not in store.entries:
+                        store.note_for_later_runs(run.progress.time_entry(key, running_step.began))
                     raise
-                await scheduler.request(
-                    store.record, _changes(run, running_step, name, annotation, value))
-        return _restored(name, annotation, store.entries, key)
+                entries = _encode_result(run, running_step, name, annotation, value)
+                await scheduler.request(store.record, entries)
+        return _decode_result(name, annotation, store.entries, key)
 
 
 def _check_function(caller: str, name: str, function: object) -> None:
-    if not callable(function):
-        if inspect.iscoroutine(function):
-            function.close()
-        raise TaskError(f"the step {name!r} needs a function, not its result {show(function)}: "
-                        f"write {caller}(name, f, x), not {caller}(name, f(x))")
+    """Raise TaskError if the task has called a step's function instead of passing it."""
+    if callable(function):
+        return
+    if inspect.iscoroutine(function):
+        function.close()        # avoids the warning that it was never awaited
+    raise TaskError(f"the step {name!r} needs a function, not its result {show(function)}: "
+                    f"write {caller}(name, f, x), not {caller}(name, f(x))")
 
 
-def _changes(run: Run, finished: Step, name: str, annotation: Any, value: object) -> Entries:
-    """Return a step's entries. The first has its JSON value, and the name of its type if that is a
-    scalar or a job, because functions such as uuid4 and datetime.now have no annotation."""
-    if finished not in run.progress.running:    # its function has caught Leaving
+def _encode_result(run: Run, step: Step, name: str, annotation: Any, value: object) -> Entries:
+    """Return the entries that store a finished step: its result, its times and any notes.
+
+    Functions such as uuid4 and datetime.now have no annotation. So if such a function returns a
+    scalar or a job, the name of that type is stored after the result."""
+    if step not in run.progress.running:        # its function has caught Leaving
         raise Leaving
     if inspect.iscoroutine(value):
         value.close()
         raise TaskError(f"the function of the step {name!r} is async: write `await astep(...)`")
-    named = values.SCALARS | HANDLES if annotation is Any else {}
-    kinds = [kind for kind, each in named.items() if isinstance(value, each)]
-    what, note = f"the result of the step {name!r}", notes.Note()
+
+    type_name = None
+    if annotation is Any:
+        for candidate_name, candidate in _named_types().items():
+            if isinstance(value, candidate):
+                type_name = candidate_name
+                annotation = candidate
+                break
+
+    subject = f"the result of the step {name!r}"
+    note = notes.Note()
     try:
-        data = values.encode(value, named[kinds[0]] if kinds else annotation, what, note)
+        data = values.encode(value, annotation, subject, note)
     except TypeError as error:
         raise TaskError(str(error)) from None
-    if (size := len(dumps(data))) > VALUE_BYTES_MAX:
-        with run.store.guarded():
-            parts.check_size(size, VALUE_BYTES_MAX, f"{what} is")
-    return ({finished.key: [data, *kinds[:1]]} | run.progress.times(finished.key, finished.began)
-            | ({_NOTES + finished.key: notes.pack(note)} if note else {}))
+    size = len(dumps(data))
+    if size > VALUE_BYTES_MAX:
+        with run.store.guarded():       # rejects the job, even if the task catches the error
+            parts.check_size(size, VALUE_BYTES_MAX, f"{subject} is")
+
+    entries: Entries = {step.key: [data]}
+    if type_name is not None:
+        entries[step.key].append(type_name)
+    entries |= run.progress.time_entry(step.key, step.began)
+    if note:
+        entries[_NOTES + step.key] = notes.pack(note)
+    return entries
 
 
-def _restored(name: str, annotation: Any, entries: Entries, key: str) -> Any:
-    (data, *kind), note = entries[key], entries.get(_NOTES + key)
-    return values.decode(data, (values.SCALARS | HANDLES)[kind[0]] if kind else annotation,
-                         f"the stored result of the step {name!r}", note and notes.unpack(note),
+def _decode_result(name: str, annotation: Any, entries: Entries, key: str) -> Any:
+    """Return the result of a step from the entries that `_encode_result` has made."""
+    data, *type_names = entries[key]
+    if type_names:
+        annotation = _named_types()[type_names[0]]
+    note = entries.get(_NOTES + key)
+    if note:
+        note = notes.unpack(note)
+    return values.decode(data, annotation, f"the stored result of the step {name!r}", note,
                          values.READING_STORED)
+
+
+def _named_types() -> dict[str, Any]:
+    """Return the types whose name can be stored with a result. HANDLES grows with the imports."""
+    return values.SCALARS | HANDLES

@@ -3,11 +3,14 @@
 Each event is a key, and each send gives the job's inbox key a new version. The job starts to wait
 only if the inbox still has the version at which it read the events. So either the job sees the
 event, or the sender sees the job waiting, and wakes it.
+
+The entry of a `receive` is `{"until": deadline}` while it waits. It becomes `{"value": ...}` when
+the event arrives, or `{}` after the timeout.
 """
 
 import contextlib
 import json
-from typing import Any
+from typing import Any, NamedTuple
 
 from raftnet.tasks.calls import Operation, dumps
 from raftnet.tasks.serialization import notes, scalars, values
@@ -22,7 +25,16 @@ from raftnet.tasks.workflows.checkpoints import (
 from raftnet.tasks.workflows.parts import put
 from raftnet.tasks.workflows.runstate import TIME, Pending, TimedOut, is_due
 
-_UNFIT = "unfit "       # the prefix of an entry
+_UNFIT = "unfit "       # the prefix of the entry that keeps an event of the wrong type
+_RENEWED = "renewed"    # the entry with the time at which the events were last written again
+_CONSUMED = b""         # the value of an event's key once the job has stored the event or a timeout
+
+
+class _Receive(NamedTuple):
+    """One call of `receive`: the key of its entry, and the name of its event."""
+
+    key: str
+    name: str
 
 
 class Inbox:
@@ -31,44 +43,96 @@ class Inbox:
     def __init__(self, store: Checkpoints) -> None:
         self.is_fresh = False
         self._store = store
-        self._events: dict[bytes, bytes] = {}       # by key; empty if read or timed out
-        self._listed: int | None = None             # the inbox's version before the last listing
-        self._unfit: dict[BaseException, tuple[str, str]] = {}      # the key and name, by error
+        self._events: dict[bytes, bytes] = {}       # the values of the events' keys
+        self._listed_version: int | None = None     # the inbox's version before the last listing
+        self._unfit: dict[BaseException, _Receive] = {}     # by the TaskError that they raised
 
     @property
     def is_used(self) -> bool:
         """Whether the job may have keys of events."""
-        return self._store.inbox is not None or any(
-            name.startswith("receive ") for name in self._store.entries)
+        if self._store.inbox is not None:
+            return True
+        return any(key.startswith("receive ") for key in self._store.entries)
 
     @property
     def unchanged(self) -> Operation:
         """The condition that no event has arrived since they were read."""
-        return {"kv": self._store.keys.inbox, "version": self._listed or 0}
+        return {"kv": self._store.keys.inbox, "version": self._listed_version or 0}
 
     def refresh(self) -> None:
         """Read the events, if there are new ones."""
         store = self._store
+        client = store.message.client
         with store.guarded():
-            store.inbox = store.message.client.kv_get(store.keys.inbox)
-            if (version := store.inbox.version if store.inbox else 0) != self._listed:
-                self._events = {key: value for key, _, value
-                                in store.message.client.kv_list(store.keys.events_prefix)}
-        self._listed, self.is_fresh = version, True
+            store.inbox = client.kv_get(store.keys.inbox)
+            version = 0
+            if store.inbox is not None:
+                version = store.inbox.version
+            if version != self._listed_version:
+                listing = client.kv_list(store.keys.events_prefix)
+                self._events = {key: value for key, _, value in listing}
+        self._listed_version = version
+        self.is_fresh = True
 
-    def receive(self, key: str, name: str, annotation: Any, end: float | None) -> Any:
+    # --- receiving
+
+    def receive(self, key: str, name: str, annotation: Any, deadline: float | None) -> Any:
         """Return the event's value, or Pending. Raises TimedOut, or TaskError for a wrong value."""
         try:
-            entry = self._entry_of(key, name, end)
+            entry = self._take_event(key, name, deadline)
             if isinstance(entry, Pending):
-                return self._reconsider(key, name, annotation, entry)
+                return self._retry_unfit_event(key, name, annotation, entry)
             return decode(name, entry, annotation)
         except TaskError as error:
-            self._unfit[error] = key, name
+            self._unfit[error] = _Receive(key, name)
             raise
 
+    def _take_event(self, key: str, name: str, deadline: float | None) -> dict[str, Any] | Pending:
+        """Store the event in its entry, unless an earlier run has, and return that entry. Returns
+        Pending if the event has not arrived. Raises TimedOut."""
+        store = self._store
+        with store.guarded():       # an invalid name rejects the job
+            event_key = store.keys.event(name)
+        entry = store.entries.get(key)
+        is_timeout_new = entry == {"until": None} and deadline is not None      # after a deploy
+        if entry is None or is_timeout_new:
+            store.note({key: {"until": deadline}})
+
+        while "until" in store.entries[key]:
+            until = store.entries[key]["until"]
+            if event_key not in self._events and not self.is_fresh:
+                self.refresh()
+            data = self._events.get(event_key)
+            now = store.now()
+            if data is None and not is_due(until, now):
+                return Pending(until or now + DELAY_MAX_S, event=name)
+            try:
+                self._store_outcome(key, name, event_key, data)
+            except Conflict:        # the event has arrived just before the timeout was stored
+                self._listed_version = None
+                self.is_fresh = False
+
+        entry = store.entries[key]
+        if "value" not in entry:
+            raise TimedOut(f"the event {name!r} did not arrive in time: catch TimeoutError to "
+                           "continue without it")
+        return entry
+
+    def _store_outcome(self, key: str, name: str, event_key: bytes, data: bytes | None) -> None:
+        """Store the event's data, or the timeout if there is none. The event's key stays, so that
+        later senders are refused. Raises Conflict."""
+        entry = {}
+        if data:
+            entry = _entry_for(name, data)
+        condition = None
+        if data is None:
+            condition = {"kv": event_key, "absent": True}
+        self._store.save({key: entry}, put(event_key, _CONSUMED), when=condition)
+        self._events[event_key] = _CONSUMED
+
     def reopen(self, error: BaseException) -> None:
-        """If a wrong value has failed the job, let it wait for that event again after a redrive."""
+        """If an event of the wrong type has failed the job, let the job wait for that event again
+        after a redrive. The wrong value moves to an `unfit` entry."""
         if isinstance(error, BaseExceptionGroup):
             for member in error.exceptions:
                 self.reopen(member)
@@ -76,48 +140,26 @@ class Inbox:
             store = self._store
             key, name = self._unfit.pop(error)
             with contextlib.suppress(Leaving):
-                store.save({key: None, TIME + key: None, _UNFIT + key: store.entries.get(key)},
-                           {"delete": store.keys.event(name)})
+                changes = {key: None, TIME + key: None, _UNFIT + key: store.entries.get(key)}
+                store.save(changes, {"delete": store.keys.event(name)})
 
-    def _reconsider(self, key: str, name: str, annotation: Any, pending: Pending) -> Any:
-        """Return the value that was wrong before a redrive, if a deploy has made it fit."""
+    def _retry_unfit_event(self, key: str, name: str, annotation: Any, pending: Pending) -> Any:
+        """Return the value that `reopen` has set aside, if a deploy has since changed the expected
+        type so that the value fits. Otherwise return `pending`."""
         entry = self._store.entries.get(_UNFIT + key, {})
         if "value" not in entry:
             return pending
-        event = self._store.keys.event(name)
+        event_key = self._store.keys.event(name)
         try:
             value = decode(name, entry, annotation)
-            self._store.save({key: entry, _UNFIT + key: None}, put(event, b""),
-                             when={"kv": event, "absent": True})
+            self._store.save({key: entry, _UNFIT + key: None}, put(event_key, _CONSUMED),
+                             when={"kv": event_key, "absent": True})
         except (TaskError, Conflict):
             return pending
-        self._events[event] = b""
+        self._events[event_key] = _CONSUMED
         return value
 
-    def _entry_of(self, key: str, name: str, end: float | None) -> Any:
-        """Return the event's entry for `decode`, or Pending. Raises TimedOut."""
-        store = self._store
-        with store.guarded():
-            event = store.keys.event(name)
-        entry = store.entries.get(key)
-        if entry is None or entry == {"until": None} and end is not None:
-            store.note({key: {"until": end}})
-        while "until" in (entry := store.entries[key]):
-            if event not in self._events and not self.is_fresh:
-                self.refresh()
-            data, now = self._events.get(event), store.now()
-            if data is None and not is_due(entry["until"], now):
-                return Pending(entry["until"] or now + DELAY_MAX_S, event=name)
-            try:        # the empty key makes later senders fail
-                store.save({key: _entry(name, data) if data else {}}, put(event, b""),
-                           when={"kv": event, "absent": True} if data is None else None)
-                self._events[event] = b""
-            except Conflict:
-                self._listed, self.is_fresh = None, False
-        if "value" not in entry:
-            raise TimedOut(f"the event {name!r} did not arrive in time: catch TimeoutError to "
-                           "continue without it")
-        return entry
+    # --- at the end of a run
 
     def has_any(self, names: list[str]) -> bool:
         """Return whether one of these events is known to have arrived."""
@@ -128,36 +170,44 @@ class Inbox:
         store = self._store
         if not names and store.inbox is None:
             return []
-        return [put(store.keys.inbox, dumps({"id": store.message.delivery, "waits": names,
-                                             "attempts": store.message.deliveries - 1}))]
+        state = {"id": store.message.delivery, "waits": names,
+                 "attempts": store.message.deliveries - 1}
+        return [put(store.keys.inbox, dumps(state))]
 
     def renew(self) -> None:
-        """Keep the events of a job that lives longer than their keys."""
+        """Write the events again once a day, so that they do not expire before the job ends."""
         store = self._store
-        if self.is_used and store.now() - store.entries.get("renewed", 0) > RENEW_S:
+        if self.is_used and store.now() - store.entries.get(_RENEWED, 0) > RENEW_S:
             self.refresh()
             store.execute_all(put(key, value) for key, value in self._events.items())
-            store.note({"renewed": int(store.now())})
+            store.note({_RENEWED: int(store.now())})
 
     def deletes(self) -> list[Operation]:
-        """Return the operations that delete all events, if the inbox is `unchanged`."""
+        """Return the operations that delete the inbox and all events. Send them with the condition
+        `unchanged`, or a new event may be left behind."""
         self.refresh()
         return [{"delete": key} for key in (self._store.keys.inbox, *self._events)]
+
+
+# --- the JSON of an event
 
 
 def encode(name: str, value: object) -> bytes:
     """Return the JSON of an event, in an envelope if it has notes. Raises TypeError."""
     data, note = values.encode_by_class(value, f"the event {name!r:.100}")
-    return dumps({"value": data, notes.FIELD: notes.pack(note)} if note or _is_envelope(data)
-                 else data)
+    if note or _is_envelope(data):      # a value that looks like an envelope needs a real one
+        return dumps({"value": data, notes.FIELD: notes.pack(note)})
+    return dumps(data)
 
 
 def decode(name: str, entry: dict[str, Any], annotation: Any) -> Any:
     """Return the value of a received event. Raises TaskError."""
     try:
-        return values.decode(scalars.loads(entry["text"]) if "text" in entry else entry["value"],
-                             annotation, f"the event {name!r}",
-                             notes.unpack(entry.get(notes.FIELD)), values.READING_STORED)
+        data = entry["value"]
+        if "text" in entry:
+            data = scalars.loads(entry["text"])
+        note = notes.unpack(entry.get(notes.FIELD))
+        return values.decode(data, annotation, f"the event {name!r}", note, values.READING_STORED)
     except TypeError as error:
         raise TaskError(str(error)) from None
 
@@ -166,11 +216,16 @@ def _is_envelope(data: Any) -> bool:
     return type(data) is dict and data.keys() == {"value", notes.FIELD}
 
 
-def _entry(name: str, data: bytes) -> dict[str, Any]:
+def _entry_for(name: str, data: bytes) -> dict[str, Any]:
+    """Return the entry that stores an event. Any program may have sent it. Raises TaskError."""
     try:
-        found = scalars.loads(text := data.decode(json.detect_encoding(data), "surrogatepass"))
-        entry = found if _is_envelope(found) else {"value": found}
-        entry = {field: values.decode(each, Any, "its value") for field, each in entry.items()}
+        text = data.decode(json.detect_encoding(data), "surrogatepass")
+        parsed = scalars.loads(text)
+        has_envelope = _is_envelope(parsed)
+        fields = parsed if has_envelope else {"value": parsed}
+        entry = {field: values.decode(value, Any, "its value") for field, value in fields.items()}
     except (TypeError, ValueError, RecursionError) as error:
         raise TaskError(f"the event {name!r} is not valid JSON: {error}") from None
-    return entry | {"text": text} if len(entry) == 1 and scalars.has_number(found) else entry
+    if not has_envelope and scalars.has_number(parsed):
+        entry["text"] = text        # keeps the digits that a float would lose
+    return entry

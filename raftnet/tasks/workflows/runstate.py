@@ -1,4 +1,8 @@
-"""Progress: the names that a run has used, its running steps, and the waits that suspend it."""
+"""The state of one run of a workflow: its running steps, and the waits that suspend it.
+
+A *wait* is a call of `sleep`, `receive` or `gather`. The *key* of a step or wait is the name of its
+entry, such as `step charge` or `sleep a day`.
+"""
 
 import contextlib
 import contextvars
@@ -12,7 +16,8 @@ from raftnet.client.values.storedsteps import Entries
 from raftnet.tasks.workflows.checkpoints import Checkpoints, Leaving, TaskError
 from raftnet.wire.reservedkeys import JobKeys
 
-TIME = "time "      # the prefix of the entry with the times of a step or wait
+TIME = "time "          # the prefix of the entry with the times of a step or wait
+DELAY_MIN_S = 0.001     # the shortest delay of a message
 
 
 class TimedOut(Reject, TimeoutError):
@@ -23,8 +28,8 @@ class TimedOut(Reject, TimeoutError):
 
 @dataclass(frozen=True)
 class Pending:
-    """A wait that is not over. It must be checked again at the Unix time `until`, or when that
-    child has ended or that event has arrived."""
+    """A wait that is not over. It must be checked again at the Unix time `until`, or earlier if
+    `child` has ended or `event` has arrived."""
 
     until: float
     child: JobKeys | None = None
@@ -33,33 +38,35 @@ class Pending:
 
 @dataclass(eq=False)
 class Step:
-    """A step whose function is running. `blocked` counts the calls inside it that are waiting."""
+    """A step whose function is running."""
 
     key: str
     began: float
-    blocked: int = 0
+    blocked: int = 0        # how many steps and waits inside its function are blocked
 
 
 Check = Callable[[], Any]       # returns the value of a wait, or Pending
+
+# The steps inside whose functions the current code runs, from the outermost to the innermost.
 enclosing: contextvars.ContextVar[tuple[Step, ...]] = contextvars.ContextVar(
     "raftnet steps", default=())
 
 
-def is_due(end: float | None, now: float) -> bool:
-    """Return whether a deadline has come. The shortest delay of a message is 1 ms."""
-    return end is not None and end - now < 0.001
+def is_due(deadline: float | None, now: float) -> bool:
+    """Return whether a deadline has come, or is too near to delay a message for it."""
+    return deadline is not None and deadline - now < DELAY_MIN_S
 
 
 class Progress:
-    """The state that all threads and asyncio tasks of a run share. A `key` is an entry's name."""
+    """The state that all threads and asyncio tasks of a run share."""
 
     def __init__(self, store: Checkpoints) -> None:
         self.store = store
         self.waits: dict[str, Pending] = {}     # by key; if there is any, the job is suspended
         self.running: set[Step] = set()
-        self.reached: set[str] = set()          # keys
+        self.reached: set[str] = set()          # the keys of the steps and waits called so far
         self.has_returned = False               # only the branches of the function are left
-        self._names: set[str] = set()
+        self._used_names: set[str] = set()
 
     @property
     def is_ending(self) -> bool:
@@ -75,26 +82,32 @@ class Progress:
         if not isinstance(name, str):
             raise TaskError(f"the first argument of {kind} must be a name, not "
                             f'{type(name).__name__}: write {kind}("name", ...)')
-        if name in self._names:
+        if name in self._used_names:
             raise TaskError(f"the name {name!r:.100} is used twice: give each step, sleep, gather "
                             "and receive its own name, in a loop with the item's id")
-        self._names.add(name)
-        self.reached.add(key := f"{kind} {name}")
+        key = f"{kind} {name}"
+        self._used_names.add(name)
+        self.reached.add(key)
         try:
             yield key
         except BaseException as error:
-            if kind == "step" or not isinstance(error, TimedOut):   # else a retry loop would spin
-                self._names.discard(name)
+            # A wait's timeout is stored, so a loop that tried the same wait again would never end.
+            is_stored_timeout = kind != "step" and isinstance(error, TimedOut)
+            if not is_stored_timeout:
+                self._used_names.discard(name)
             raise
 
     def _is_inside_running_step(self) -> bool:
-        return self.store.failure is None and any(
-            step in self.running for step in enclosing.get()[-1:])
+        steps = enclosing.get()
+        if self.store.failure is not None or not steps:
+            return False
+        return steps[-1] in self.running
 
     @contextlib.contextmanager
     def step(self, key: str) -> Iterator[Step]:
-        """Count a step as running."""
-        self.running.add(step := Step(key, self.store.now()))
+        """Count a step as running, and as enclosing the code inside this block."""
+        step = Step(key, self.store.now())
+        self.running.add(step)
         token = enclosing.set((*enclosing.get(), step))
         try:
             yield step
@@ -106,31 +119,41 @@ class Progress:
         """Note that Leaving is raised inside these steps. They must not continue or be stored."""
         self.running.difference_update(steps)
 
-    def times(self, key: str, began: float, has_ended: bool = True) -> Entries:
-        """Return the entry with the times of a step or wait, and the key of the step around it."""
-        around = [step.key for step in enclosing.get() if step.key != key]
-        took = round(self.store.now() - began, 3) if has_ended else None
-        return {TIME + key: [round(began, 3), took, *around[-1:]]}
+    def time_entry(self, key: str, began: float, has_ended: bool = True) -> Entries:
+        """Return the entry with the start and duration of a step or wait, followed by the key of
+        the step around it, if there is one."""
+        duration_s = None
+        if has_ended:
+            duration_s = round(self.store.now() - began, 3)
+        value: list[object] = [round(began, 3), duration_s]
+        outer_keys = [step.key for step in enclosing.get() if step.key != key]
+        if outer_keys:
+            value.append(outer_keys[-1])
+        return {TIME + key: value}
 
     def check(self, key: str, check: Check) -> Any:
-        """Check a wait, and note when it begins and ends."""
+        """Call a wait's `check` and return its result. Note the time at which the wait begins or
+        ends."""
         store = self.store
         with store.lock:
             if TIME + key not in store.entries:
-                store.note(self.times(key, store.now(), has_ended=False))
-            began, took = store.entries[TIME + key][:2]
+                store.note(self.time_entry(key, store.now(), has_ended=False))
+            began, duration_s = store.entries[TIME + key][:2]
             has_ended = False
             try:
-                has_ended = not isinstance(found := check(), Pending)
-                return found
+                result = check()
+                has_ended = not isinstance(result, Pending)
+                return result
             except Reject:      # a timeout, or a failed child
                 has_ended = True
                 raise
             finally:
-                if has_ended and took is None:
-                    store.note(self.times(key, began))
+                if has_ended and duration_s is None:
+                    store.note(self.time_entry(key, began))
 
     def deadline(self, key: str) -> float:
         """Return the stored end of a wait, or minus infinity if it has none."""
         entry = self.store.entries.get(key)
-        return (entry.get("until") if isinstance(entry, dict) else entry) or -math.inf
+        if isinstance(entry, dict):     # of receive or gather; the entry of a sleep is its end
+            return entry.get("until") or -math.inf
+        return entry or -math.inf

@@ -6,48 +6,72 @@ from typing import Any
 from raftnet.config import MachineConfig
 from raftnet.tasks.calls import Operation
 from raftnet.tasks.workflows import children
-from raftnet.tasks.workflows.checkpoints import DELAY_MAX_S, Checkpoints, Conflict
+from raftnet.tasks.workflows.checkpoints import (
+    DELAY_MAX_S,
+    WAITS,
+    Checkpoints,
+    Conflict,
+)
 from raftnet.tasks.workflows.events import Inbox
-from raftnet.tasks.workflows.runstate import Pending
+from raftnet.tasks.workflows.runstate import DELAY_MIN_S, Pending
 
 _OPERATIONS_MAX = MachineConfig().execute_operations_max
-_AWAITED_MAX = 100      # in the transaction itself
-_TRIES = 3              # to delete the events while new ones arrive
+_WAKE_REQUESTS_MAX = 100    # in the transaction that releases the message; others are sent before
+_DELETE_TRIES = 3           # each event that arrives meanwhile spoils one try
 
 
 def suspend(store: Checkpoints, inbox: Inbox, waits: dict[str, Pending]) -> None:
-    """Store the entries and give the message back, until the first of the waits is over."""
+    """Store the entries, and release the message until the first of the waits is over."""
     inbox.renew()
-    events = [each.event for each in waits.values() if each.event]
-    awaited = [each.child for each in waits.values() if each.child]
-    left_s = min(each.until for each in waits.values()) - store.now()
-    delay_s = min(max(round(left_s, 3), 0.001), DELAY_MAX_S)
-    requests = [children.ask_to_wake(store.keys, child, delay_s) for child in awaited]
-    store.execute_all(requests[_AWAITED_MAX:])
-    if not inbox.has_any(events):
+    event_names = [wait.event for wait in waits.values() if wait.event]
+    awaited_children = [wait.child for wait in waits.values() if wait.child]
+    left_s = min(wait.until for wait in waits.values()) - store.now()
+    delay_s = min(max(round(left_s, 3), DELAY_MIN_S), DELAY_MAX_S)
+
+    wake_requests = [children.ask_to_wake(store.keys, child, delay_s) for child in awaited_children]
+    store.execute_all(wake_requests[_WAKE_REQUESTS_MAX:])
+
+    if not inbox.has_any(event_names):
+        operations = wake_requests[:_WAKE_REQUESTS_MAX] + inbox.announce(event_names)
+        operations.append({"release": store.message, "delay": delay_s})
+        condition = None
+        if event_names:
+            condition = inbox.unchanged
         with contextlib.suppress(Conflict):
-            store.save({"waits": list(waits)}, *requests[:_AWAITED_MAX], *inbox.announce(events),
-                       {"release": store.message, "delay": delay_s},
-                       when=inbox.unchanged if events else None, folds=True)
-            children.wake_if_ended(store.message, awaited)
+            store.save({WAITS: list(waits)}, *operations, when=condition, folds=True)
+            children.wake_if_ended(store.message, awaited_children)
             return
-    store.save({}, {"release": store.message}, folds=True)      # an event has just arrived
+
+    # An event has just arrived, so the job runs again without a delay.
+    store.save({}, {"release": store.message}, folds=True)
 
 
 def succeed(store: Checkpoints, inbox: Inbox, operations: list[Operation]) -> list[Any]:
-    """Run the transaction with the acknowledgement, and delete the job's keys in it. If they are
-    unknown or too many, the pool deletes them later (client/workers/pool/sweeping.py)."""
-    for _ in range(_TRIES if store.is_used else 0):
-        events = inbox.deletes() if inbox.is_used else []
-        if len(together := [*operations, *store.deletes(), *events]) > _OPERATIONS_MAX:
+    """Run the transaction that acknowledges the message, and return the results of its operations.
+
+    The same transaction deletes the job's keys. If this run has not read them, or there are too
+    many, the pool deletes them later (client/workers/pool/sweeping.py)."""
+    if not store.is_used:
+        return store.execute(operations)
+
+    for _ in range(_DELETE_TRIES):
+        event_deletes = []
+        condition = None
+        if inbox.is_used:
+            event_deletes = inbox.deletes()
+            condition = inbox.unchanged
+        with_deletes = [*operations, *store.deletes(), *event_deletes]
+        if len(with_deletes) > _OPERATIONS_MAX:
             break
         with contextlib.suppress(Conflict):
-            return store.execute(together, inbox.unchanged if events else None)
+            return store.execute(with_deletes, condition)
     return store.execute(operations)
 
 
 def prepare_retry(store: Checkpoints, inbox: Inbox) -> None:
-    """Try to store the deadlines, so that the retry does not start its waits again, and to fold the
-    parts, so that an older worker can take it. No event may end its backoff."""
+    """Try to leave the keys of a failed job ready for its retry.
+
+    Storing the notes keeps the deadlines, so that no wait starts again. Folding the parts lets a
+    worker of 0.1.0 take the job. Announcing no events keeps senders from ending the backoff."""
     if not store.message.settled:
         store.flush(*inbox.announce([]), folds=True)
