@@ -22,7 +22,7 @@ Result_co = TypeVar("Result_co", covariant=True)
 Operation = dict[str, Any]      # of Client.execute
 CALLS_MAX = 10_000              # in one transaction
 OPERATIONS_MAX = 990            # leaves room for a job's own operations
-CALLS_LIMIT = "calls_max"       # the `limit` of the error
+CALLS_LIMIT = "calls_max"       # the `limit` of the RefusedError for too many calls
 TIME_LIMIT = "raftnet_time_limit"       # a field of the message
 
 _NOT_A_TASK = 'the message is not a task: expected JSON such as {"task": "mail", "args": ["ada"]}'
@@ -73,12 +73,14 @@ class Call(Generic[Result_co]):
 
     def with_headers(self, defaults: dict[str, str]) -> Self:
         """Return the call with these headers, unless it has its own of the same name."""
-        return replace(self, options=self.options | {
-            "headers": defaults | self.options.get("headers", {})}) if defaults else self
+        if not defaults:
+            return self
+        all_headers = defaults | self.options.get("headers", {})
+        return replace(self, options=self.options | {"headers": all_headers})
 
-    def body(self, **more: object) -> bytes:
-        """Return the message, with these further fields."""
-        fields = {"task": self.task, "args": self.args, "kwargs": self.kwargs, **more}
+    def body(self, **extra_fields: object) -> bytes:
+        """Return the message as JSON. Empty fields are left out."""
+        fields = {"task": self.task, "args": self.args, "kwargs": self.kwargs, **extra_fields}
         if "time_limit" in self.options:
             fields[TIME_LIMIT] = self.options["time_limit"]
         if "headers" in self.options:
@@ -91,17 +93,25 @@ class Call(Generic[Result_co]):
 
     def delay(self, now: float) -> Time:
         """Return the delay if the call is enqueued at this Unix time."""
-        at = self.options.get("at")
-        return self.options.get("delay", 0) if at is None else max(at.timestamp() - now, 0.0)
+        due = self.options.get("at")
+        if due is None:
+            return self.options.get("delay", 0)
+        return max(due.timestamp() - now, 0.0)
 
-    def operation(self, now: float, **more: object) -> Operation:
-        """Return the enqueue for a transaction, in the current trace."""
+    def operation(self, now: float, **extra_fields: object) -> Operation:
+        """Return the operation of a transaction that enqueues this call, in the current trace."""
         options = self.options
-        dedup = options.get("dedup")
-        return {"enqueue": options["queue"], "messages": [self.body(**more, **tracing.outgoing())],
-                "priority": options.get("priority", 0), "delay": self.delay(now),
-                "ttl": options.get("ttl", 0), "keep": options.get("keep", 0),
-                "group": options.get("group"), "dedup": None if dedup is None else [dedup]}
+        dedup_ids = None
+        if options.get("dedup") is not None:
+            dedup_ids = [options["dedup"]]
+        return {"enqueue": options["queue"],
+                "messages": [self.body(**extra_fields, **tracing.outgoing())],
+                "priority": options.get("priority", 0),
+                "delay": self.delay(now),
+                "ttl": options.get("ttl", 0),
+                "keep": options.get("keep", 0),
+                "group": options.get("group"),
+                "dedup": dedup_ids}
 
 
 def dumps(value: object) -> bytes:
@@ -120,25 +130,34 @@ def read_body(data: bytes) -> dict[str, Any] | None:
 def checked_body(data: bytes) -> dict[str, Any]:
     """Return the fields of a task's message. Raises Reject, which names the wrong field."""
     try:
-        body = _parsed(data)
+        body = _parse_json(data)
     except (ValueError, RecursionError) as error:
         raise Reject(f"{_NOT_A_TASK}, but it is not JSON ({error!s:.100})") from None
     return checked_fields(body)
 
 
 def checked_fields(body: Any) -> dict[str, Any]:
-    """`checked_body` for a message that is already parsed."""
+    """As `checked_body`, for a message that is already parsed. Adds any missing `args` and
+    `kwargs`."""
     if type(body) is not dict or type(body.get("task")) is not str:
         raise Reject(f'{_NOT_A_TASK}, but it has no field "task" with a string')
-    for name, kind, form in (("args", list, "an array"), ("kwargs", dict, "an object")):
-        if type(found := body.get(name)) is not kind:
-            if found is not None and found not in ([], {}):
-                raise Reject(f'{_NOT_A_TASK}, but its field "{name}" is not {form}')
-            body[name] = kind()
+    if type(body.get("args")) is not list:
+        _check_empty(body, "args", "an array")
+        body["args"] = []
+    if type(body.get("kwargs")) is not dict:
+        _check_empty(body, "kwargs", "an object")
+        body["kwargs"] = {}
     return body
 
 
-def _parsed(data: bytes) -> Any:
+def _check_empty(body: dict[str, Any], name: str, expected: str) -> None:
+    """Raise Reject unless a field of the wrong type is missing or empty. Some languages cannot tell
+    an empty array from an empty object."""
+    if body.get(name) not in (None, [], {}):
+        raise Reject(f'{_NOT_A_TASK}, but its field "{name}" is not {expected}')
+
+
+def _parse_json(data: bytes) -> Any:
     try:
         text = data.decode("utf-8", "surrogatepass").strip("\ufeff \t\r\n")
         value, end = _DECODER.raw_decode(text)      # json.loads takes twice as long in a worker
@@ -154,34 +173,41 @@ def listed(calls: Iterable[Call[Result_co]]) -> list[Call[Result_co]]:
     if not isinstance(calls, Iterable):
         raise TypeError(f"expected a list of calls, not {type(calls).__name__}: write "
                         "[task.bind(...), ...]")
-    found = list(itertools.islice(calls, CALLS_MAX + 1))
-    for call in found:
+    call_list = list(itertools.islice(calls, CALLS_MAX + 1))       # the iterable may be endless
+    for call in call_list:
         if not isinstance(call, Call):
             raise TypeError(f"expected a call, not {type(call).__name__}: write task.bind(...)")
         if call.is_unique:
             raise UniqueError(f"a call of {call.task} has the option unique, which works only in "
                               "task.using(unique=...).enqueue(...): enqueue it that way")
-    _check_count(len(found), CALLS_MAX, "calls")
-    return found
+    _check_count(len(call_list), CALLS_MAX, "calls")
+    return call_list
 
 
 def merged(operations: Iterable[Operation]) -> list[Operation]:
     """Join neighbouring enqueues that have equal options. Raises RefusedError for too many."""
-    def kind(operation: Operation) -> Operation:
-        return operation | {"messages": None, "dedup": operation["dedup"] is None}
+    joined: list[Operation] = []
+    for _, group in itertools.groupby(operations, _shared_options):
+        neighbours = list(group)
+        messages: list[bytes] = []
+        dedup_ids: list[Tag] = []
+        for enqueue in neighbours:
+            messages += enqueue["messages"]
+            dedup_ids += enqueue["dedup"] or []
+        joined.append(neighbours[0] | {"messages": messages, "dedup": dedup_ids or None})
+    _check_count(sum(len(enqueue["messages"]) for enqueue in joined), CALLS_MAX, "calls")
+    _check_count(len(joined), OPERATIONS_MAX, "calls with different options")
+    return joined
 
-    found = []
-    for _, some in itertools.groupby(operations, kind):
-        same = list(some)
-        found.append(same[0] | {name: [item for each in same for item in each[name]]
-                                for name in ("messages", "dedup") if same[0][name]})
-    _check_count(sum(len(operation["messages"]) for operation in found), CALLS_MAX, "calls")
-    _check_count(len(found), OPERATIONS_MAX, "calls with different options")
-    return found
+
+def _shared_options(enqueue: Operation) -> Operation:
+    """Return the parts of an enqueue that must be equal for `merged`. Either all of the joined
+    messages have a dedup id, or none has."""
+    return enqueue | {"messages": None, "dedup": enqueue["dedup"] is None}
 
 
-def _check_count(count: int, most: int, what: str) -> None:
-    if count > most:
-        raise RefusedError(ErrorCode.TOO_LARGE, f"at most {most} {what} can be enqueued at once: "
-                           "split them into several lists, or let each call handle several items",
-                           limit=CALLS_LIMIT)
+def _check_count(count: int, count_max: int, subject: str) -> None:
+    if count > count_max:
+        raise RefusedError(ErrorCode.TOO_LARGE, f"at most {count_max} {subject} can be enqueued at "
+                           "once: split them into several lists, or let each call handle several "
+                           "items", limit=CALLS_LIMIT)

@@ -5,7 +5,7 @@ import functools
 import time
 import weakref
 from collections.abc import AsyncGenerator, Callable
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from raftnet.client import Client
 from raftnet.client.core.logs import warn
@@ -28,6 +28,13 @@ def _close_clients() -> None:
         client.close()
 
 
+class _LoopClient(NamedTuple):
+    """The client of one event loop, and the generator that closes it together with the loop."""
+
+    client: "AsyncClient"
+    closer: AsyncGenerator[None, None]
+
+
 class Connection:
     """A blocking client, which is created on first use, and an AsyncClient for each event loop."""
 
@@ -37,12 +44,12 @@ class Connection:
         self._connect = connect
         self._warnings: set[str] = set()
         self._reporter = Reporter(self.warn_once)
-        self._by_loop: dict[asyncio.AbstractEventLoop,
-                            tuple[AsyncClient, AsyncGenerator[None, None]]] = {}
+        self._by_loop: dict[asyncio.AbstractEventLoop, _LoopClient] = {}
 
     @functools.cached_property
     def client(self) -> Client:
-        _clients.add(client := self._connect())
+        client = self._connect()
+        _clients.add(client)
         return client
 
     def now(self) -> float:
@@ -50,7 +57,7 @@ class Connection:
         return time.time()
 
     def enqueued(self) -> None:
-        """Note that the program has enqueued calls."""
+        """Called after each enqueue. An eager TestCluster runs the new jobs here."""
 
     async def aenqueued(self) -> None:
         """`enqueued` for asyncio."""
@@ -70,11 +77,12 @@ class Connection:
         return function()
 
     def patience(self, place: str) -> float:
-        """Return the share of the usual time for which an await at this place may hold its job."""
+        """Return how long an ordinary await may keep a workflow from being suspended, as a share of
+        the usual time. `place` is the await's file and line. Only a TestCluster shortens it."""
         return 1.0
 
     def note_interrupted(self, place: str) -> bool:
-        """Note that a job was suspended during such an await, and return whether to warn."""
+        """Note that a job was suspended during the await at this place. Returns whether to warn."""
         return True
 
     async def awaited(self, request: Callable[[Client], Result]) -> Result:
@@ -82,19 +90,25 @@ class Connection:
         import asyncio  # slow to load
         loop = asyncio.get_running_loop()
         if loop not in self._by_loop:
-            for old in [old for old in list(self._by_loop) if old.is_closed()]:
-                self._by_loop.pop(old, None)
+            self._forget_closed_loops()
             client = self._new_async_client()
-            self._by_loop[loop] = client, _closing(client)
-            await anext(self._by_loop[loop][1])
-        send: Callable[[Any], Any] = request
-        return await send(self._by_loop[loop][0])
+            closer = _closing(client)
+            self._by_loop[loop] = _LoopClient(client, closer)
+            await anext(closer)
+        untyped_request: Callable[[Any], Any] = request
+        return await untyped_request(self._by_loop[loop].client)
+
+    def _forget_closed_loops(self) -> None:
+        for loop in list(self._by_loop):        # a copy, because other threads may add their loops
+            if loop.is_closed():
+                self._by_loop.pop(loop, None)
 
     def _new_async_client(self) -> "AsyncClient":
         from raftnet.client import AsyncClient
         from raftnet.client.workers.asyncoutages import AsyncWorkerClient
-        client_class = AsyncWorkerClient if isinstance(self.client, WorkerClient) else AsyncClient
-        return client_class(self.client.store_endpoint, self.client.timeout_s)
+        if isinstance(self.client, WorkerClient):
+            return AsyncWorkerClient(self.client.store_endpoint, self.client.timeout_s)
+        return AsyncClient(self.client.store_endpoint, self.client.timeout_s)
 
 
 async def _closing(client: "AsyncClient") -> AsyncGenerator[None, None]:

@@ -3,28 +3,34 @@
 from collections.abc import Callable, Mapping
 from typing import Any
 
-FIELD = "raftnet_headers"
+FIELD = "raftnet_headers"               # of the message
 Headers = Mapping[str, str | None]      # None leaves a header out
-Source = Callable[[], Headers | None]
+Source = Callable[[], Headers | None]   # the function of `App(headers=...)`
 
 
-def checked(given: object, what: str = "headers") -> dict[str, str | None]:
-    """Return a copy. Raises TypeError."""
-    if not isinstance(given, Mapping | None):
-        raise TypeError(f"{what} must be a dict of strings, not {given!r:.100}")
-    for name, value in (given or {}).items():
+def checked(given: object, subject: str = "headers") -> dict[str, str | None]:
+    """Return a copy of the headers. Raises TypeError, which starts with `subject`."""
+    if given is None:
+        return {}
+    if not isinstance(given, Mapping):
+        raise TypeError(f"{subject} must be a dict of strings, not {given!r:.100}")
+    for name, value in given.items():
         if not (isinstance(name, str) and isinstance(value, str | None)):
-            raise TypeError(f"{what} must be a dict of strings, but has {name!r:.60}: "
+            raise TypeError(f"{subject} must be a dict of strings, but has {name!r:.60}: "
                             f"{value!r:.60}: convert it with str()")
-    return dict(given or {})
+    return dict(given)
 
 
 def strings(given: Any) -> dict[str, str]:
-    """Return the valid headers, also of a message that another program has written."""
-    return {name: value for name, value in given.items() if isinstance(value, str)
-            } if isinstance(given, dict) else {}
+    """Return the headers whose values are strings. `given` may be anything, because any program can
+    write a message."""
+    if not isinstance(given, dict):
+        return {}
+    return {name: value for name, value in given.items() if isinstance(value, str)}
 
 
 def from_source(source: Source | None) -> dict[str, str]:
-    """Call the function of `App(headers=...)`."""
-    return strings(source and checked(source(), "the result of the app's headers function"))
+    """Call the function of `App(headers=...)`, and return its headers."""
+    if not source:
+        return {}
+    return strings(checked(source(), "the result of the app's headers function"))

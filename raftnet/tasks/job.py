@@ -33,14 +33,17 @@ class Connected(Protocol):
     def signature_of(self, task: str) -> Signature | None: ...
 
 
-apps = weakref.WeakKeyDictionary[Connected, None]()     # all of this process, oldest first
+apps = weakref.WeakKeyDictionary[Connected, None]()     # all of the process's apps, oldest first
 
 
 def missing_attribute(spellings: Mapping[str, str]) -> Callable[[object, str], Never]:
-    """Return a __getattr__ whose error names our method for that of another task queue."""
+    """Return a __getattr__ that helps users of other task queues. `spellings` maps their names,
+    such as `delay`, to ours, which the AttributeError then suggests."""
     def fail(owner: object, name: str) -> Never:
-        advice = f": write .{spellings[name]}" if name in spellings else ""
-        raise AttributeError(f"{type(owner).__name__!r} object has no attribute {name!r}{advice}")
+        text = f"{type(owner).__name__!r} object has no attribute {name!r}"
+        if name in spellings:
+            text += f": write .{spellings[name]}"
+        raise AttributeError(text)
     return fail
 
 
@@ -59,84 +62,105 @@ class TaskJob(Generic[Result_co]):
 
     def state(self) -> str:
         """Return "pending", "done", "failed", or "unknown" if nothing is stored about the job."""
-        return self._of(self._app.connection.client).state()
+        return self._client_job(self._app.connection.client).state()
 
     def result(self, timeout_s: Time | None = None, **unknown: Never) -> Result_co:
         """Wait for the job and return its result. Raises JobError if the job failed, is unknown, or
         is still pending after `timeout_s`."""
         _check_wait("result", timeout_s, unknown)
-        return self._restored(self._data(self._app.connection.client, timeout_s))
+        return self._decode_result(self._read_result(self._app.connection.client, timeout_s))
 
     def progress(self) -> JobProgress:
         """Return the attempt and the last failure of a pending job, whether it is `running`, and
         the `value` of its newest report."""
-        return self._of(self._app.connection.client).progress()
+        return self._client_job(self._app.connection.client).progress()
 
     def cancel(self, *, running: bool = False) -> bool:
         """Remove the job's message. Returns False if the job has ended, or is running and `running`
         is false. With `running`, its pool stops it soon, and its children are cancelled too."""
-        return self._of(self._app.connection.client).cancel(running=running)
+        return self._client_job(self._app.connection.client).cancel(running=running)
 
     def send(self, name: str, value: object = None) -> bool:
         """Store an event for the job's `receive`, and wake the job. Returns False if the job has
         ended, already has an event with this name, or has stored that event's timeout."""
-        return self._of(self._app.connection.client).send(name, events.encode(name, value))
+        job = self._client_job(self._app.connection.client)
+        return job.send(name, events.encode(name, value))
 
     async def asend(self, name: str, value: object = None) -> bool:
         """`send` for asyncio."""
         data = events.encode(name, value)
-        return await self._app.connection.awaited(lambda client: self._of(client).send(name, data))
+        return await self._app.connection.awaited(
+            lambda client: self._client_job(client).send(name, data))
 
     async def astate(self) -> str:
         """`state` for asyncio."""
-        return await self._app.connection.awaited(lambda client: self._of(client).state())
+        return await self._app.connection.awaited(lambda client: self._client_job(client).state())
 
     async def aresult(self, timeout_s: Time | None = None, **unknown: Never) -> Result_co:
         """`result` for asyncio."""
         _check_wait("aresult", timeout_s, unknown)
-        return self._restored(await self._app.connection.awaited(
-            lambda client: self._data(client, timeout_s)))
+        data = await self._app.connection.awaited(
+            lambda client: self._read_result(client, timeout_s))
+        return self._decode_result(data)
 
     async def aprogress(self) -> JobProgress:
         """`progress` for asyncio."""
-        return await self._app.connection.awaited(lambda client: self._of(client).progress())
+        return await self._app.connection.awaited(
+            lambda client: self._client_job(client).progress())
 
     async def acancel(self, *, running: bool = False) -> bool:
         """`cancel` for asyncio."""
         return await self._app.connection.awaited(
-            lambda client: self._of(client).cancel(running=running))
+            lambda client: self._client_job(client).cancel(running=running))
 
-    def _of(self, client: Client) -> Job:
+    def _client_job(self, client: Client) -> Job:
+        """Return the client's own handle on this job. `client` may also be an AsyncClient."""
         return client.queue(self.queue).job(self.id)
 
-    def _data(self, client: Client, timeout_s: Time | None) -> Any:
-        return self._of(client).result(timeout_s,
-                                       parse_float=parse_float if self._signature else None)
+    def _read_result(self, client: Client, timeout_s: Time | None) -> Any:
+        """Wait for the result as a JSON value."""
+        job = self._client_job(client)
+        if self._signature is None:
+            return job.result(timeout_s)
+        return job.result(timeout_s, parse_float=parse_float)   # keeps the digits of a Decimal
+
+    def _decode_result(self, data: Any) -> Any:
+        if self._signature is None:
+            return data
+        return self._signature.decode_result(data)
 
     def _json_form(self) -> dict[str, Any]:
-        return {"app": self._app.name, "task": self._signature and self._signature.name,
-                "queue": self.queue, "id": self.id}
-
-    def _restored(self, data: Any) -> Any:
-        return data if self._signature is None else self._signature.decode_result(data)
+        """Return the JSON that stands for this job in an argument, a result or a step."""
+        task = None
+        if self._signature is not None:
+            task = self._signature.name
+        return {"app": self._app.name, "task": task, "queue": self.queue, "id": self.id}
 
 
 def _check_wait(method: str, timeout_s: Time | None, unknown: Mapping[str, object]) -> None:
+    """Refuse unknown options of `result`, and warn if a task waits for another job with it."""
     if unknown:
         raise TypeError(f"{method}() has no option {min(unknown)!r}: write {method}(timeout_s=...)")
-    if timeout_s != 0 and (run := active.get()) is not None:
+    run = active.get()
+    if run is not None and timeout_s != 0:
         run.warn_once(f"{method}() occupies a worker while it waits, and blocks the pool if all "
                       "workers do that: use gather to wait for other jobs")
 
 
-def _read(data: dict[str, Any]) -> TaskJob[Any]:
-    """Restore a job. If several apps have its app name, prefer the newest that has its task."""
-    found = sorted(apps, key=lambda app: (
-        app.name == data["app"], app.signature_of(data["task"]) is not None))[::-1]
-    if not found or found[0].name != data["app"]:
+def _from_json_form(data: dict[str, Any]) -> TaskJob[Any]:
+    """Restore a job. If several apps have its app's name, prefer the newest that has its task."""
+    def suitability(app: Connected) -> tuple[bool, bool]:
+        return app.name == data["app"], app.signature_of(data["task"]) is not None
+
+    best_first = sorted(apps, key=suitability)[::-1]
+    if not best_first or best_first[0].name != data["app"]:
         raise LookupError(f"this program has not imported the app {data['app']!r:.100}")
-    signatures = filter(None, (app.signature_of(data["task"]) for app in found))
-    return TaskJob(data["queue"], data["id"], found[0], next(signatures, None))
+    signature = None
+    for app in best_first:      # one app may enqueue the task of another
+        signature = app.signature_of(data["task"])
+        if signature is not None:
+            break
+    return TaskJob(data["queue"], data["id"], best_first[0], signature)
 
 
-values.add_handle(TaskJob, TaskJob._json_form, _read)
+values.add_handle(TaskJob, TaskJob._json_form, _from_json_form)

@@ -24,41 +24,58 @@ class PolicyOptions(TypedDict, total=False):
 
 
 def policy_of(options: Mapping[str, Any], owner: str) -> Policy:
-    """Return the Policy of a task's options. Raises TypeError or MalformedError."""
-    for name, least, kind in (("retries", 0, "non-negative"), ("attempts", 1, "positive")):
-        if (count := options.get(name)) is not None and (type(count) is not int or count < least):
-            raise TypeError(f"{owner}: {name} must be a {kind} integer, not {count!r:.100}")
-    backoff_s, most_s = _delay(options, "backoff"), _delay(options, "backoff_max")
-    if most_s is None:
-        most_s = max(DEFAULT_POLICY.backoff_max_s, backoff_s or 0)
+    """Return the Policy of a task's options. Raises TypeError or MalformedError. `owner` is the
+    name of the task, for those errors."""
+    retries = options.get("retries")
+    if retries is not None and (type(retries) is not int or retries < 0):
+        raise TypeError(f"{owner}: retries must be a non-negative integer, not {retries!r:.100}")
+    attempts = options.get("attempts")
+    if attempts is not None and (type(attempts) is not int or attempts < 1):
+        raise TypeError(f"{owner}: attempts must be a positive integer, not {attempts!r:.100}")
+
+    backoff_s = _delay_of(options, "backoff")
+    backoff_max_s = _delay_of(options, "backoff_max")
+    if backoff_max_s is None:
+        backoff_max_s = max(DEFAULT_POLICY.backoff_max_s, backoff_s or 0)
     elif backoff_s is None:
         backoff_s = _BACKOFF_S
-    return Policy(options.get("retries"), options.get("attempts"), backoff_s, most_s,
-                  limit_of(options, "soft_limit"), options.get("on_failure") is not None,
-                  limit_of(options, "time_limit"),
-                  retry_on=_classes(options.get("retry_on"), owner))
+
+    return Policy(retries=retries,
+                  attempts=attempts,
+                  backoff_s=backoff_s,
+                  backoff_max_s=backoff_max_s,
+                  soft_limit_s=limit_of(options, "soft_limit"),
+                  has_on_failure=options.get("on_failure") is not None,
+                  time_limit_s=limit_of(options, "time_limit"),
+                  retry_on=_exception_classes(options.get("retry_on"), owner))
 
 
 def limit_of(options: Mapping[str, Any], name: str) -> float | None:
-    """Return a time limit in seconds. Raises MalformedError."""
+    """Return the time limit in this option, in seconds. Raises MalformedError."""
     if options.get(name) is None:
         return None
-    if not (limit_ms := milliseconds(options[name], name)):
+    limit_ms = milliseconds(options[name], name)
+    if limit_ms == 0:
         raise MalformedError(f"{name} must be a time above 0, or None to leave it unset")
     return limit_ms / 1000
 
 
-def _delay(options: Mapping[str, Any], name: str) -> float | None:
+def _delay_of(options: Mapping[str, Any], name: str) -> float | None:
+    """Return the delay in this option, in seconds. Raises MalformedError."""
     if options.get(name) is None:
         return None
     return bounded_milliseconds(options[name], name, "delay_ms_max") / 1000
 
 
-def _classes(given: Any, owner: str) -> tuple[type[BaseException], ...] | None:
-    if given is None:
+def _exception_classes(retry_on: Any, owner: str) -> tuple[type[BaseException], ...] | None:
+    if retry_on is None:
         return None
-    found = tuple(given) if isinstance(given, tuple | list | set) else (given,)
-    if not all(isinstance(each, type) and issubclass(each, BaseException) for each in found):
-        raise TypeError(f"{owner}: retry_on must be an exception class or a tuple of them, not "
-                        f"{given!r:.100}")
-    return found
+    if isinstance(retry_on, tuple | list | set):
+        classes = tuple(retry_on)
+    else:
+        classes = (retry_on,)
+    for candidate in classes:
+        if not (isinstance(candidate, type) and issubclass(candidate, BaseException)):
+            raise TypeError(f"{owner}: retry_on must be an exception class or a tuple of them, not "
+                            f"{retry_on!r:.100}")
+    return classes
