@@ -1,6 +1,7 @@
 """Enqueues calls with their headers: at once, as unique calls, or at a database's commit."""
 
 import functools
+import itertools
 import sys
 from collections.abc import Callable
 from typing import Any
@@ -10,75 +11,96 @@ from raftnet.client.workers import outages
 from raftnet.tasks import headers, tracing
 from raftnet.tasks.calls import Call, merged
 from raftnet.tasks.connection import Connection
-from raftnet.tasks.delivery import unique
-from raftnet.tasks.delivery.oncommit import Held
+from raftnet.tasks.delivery import oncommit, unique
 from raftnet.tasks.job import Connected
 from raftnet.tasks.running.run import active
 
 
-def with_headers(calls: list[Call[Any]], source: headers.Source | None) -> list[Call[Any]]:
-    """Add the headers of the running job, and those of the app's function."""
-    if (run := active.get()) is None and source is None:
-        return calls
-    found = (run.headers if run else {}) | headers.from_source(source)
-    return [call.with_headers(found) for call in calls]
-
-
 def send(app: Connected, calls: list[Call[Any]], is_single: bool = False) -> list[int]:
-    """Enqueue the calls, and return their ids. A single call needs no transaction."""
-    connection, calls = app.connection, with_headers(calls, app.headers)
-    if app.on_commit and "django.db" in sys.modules and (ids := hold(connection, calls)):
-        return ids
-    found = (unique.enqueue(connection.client, calls[0], connection.now()) if calls[0].is_unique
-             else _request(connection, calls, is_single)(connection.client))
+    """Enqueue the calls in one transaction, and return their ids. With `is_single`, there is one
+    call, and it is sent as a plain enqueue."""
+    connection = app.connection
+    calls = with_headers(calls, app.headers)
+    if app.on_commit and "django.db" in sys.modules:
+        held_ids = hold(connection, calls)
+        if held_ids:
+            return held_ids
+
+    if calls[0].is_unique:      # such a call is always alone
+        reply = unique.enqueue(connection.client, calls[0], connection.now())
+    else:
+        request = _enqueue_request(connection, calls, is_single)
+        reply = request(connection.client)
     connection.enqueued()
-    return _ids(found)
+    return _ids_in(reply)
 
 
 async def asend(app: Connected, calls: list[Call[Any]], is_single: bool = False) -> list[int]:
     """`send` for asyncio."""
     import asyncio  # slow to load
-    connection, calls = app.connection, with_headers(calls, app.headers)
+    connection = app.connection
+    calls = with_headers(calls, app.headers)
     if app.on_commit and "django.db" in sys.modules:
         from raftnet.tasks.integrations.transactions import in_database_thread
-        if ids := await in_database_thread(hold)(connection, calls):
-            return ids
-    found = await (
-        asyncio.to_thread(unique.enqueue, connection.client, calls[0], connection.now())
-        if calls[0].is_unique else connection.awaited(_request(connection, calls, is_single)))
+        held_ids = await in_database_thread(hold)(connection, calls)
+        if held_ids:
+            return held_ids
+
+    if calls[0].is_unique:
+        reply = await asyncio.to_thread(unique.enqueue, connection.client, calls[0],
+                                        connection.now())
+    else:
+        reply = await connection.awaited(_enqueue_request(connection, calls, is_single))
     await connection.aenqueued()
-    return _ids(found)
+    return _ids_in(reply)
+
+
+def with_headers(calls: list[Call[Any]], source: headers.Source | None) -> list[Call[Any]]:
+    """Return the calls with the headers of the running job, and those of the app's function."""
+    run = active.get()
+    if run is None and source is None:
+        return calls
+    defaults: dict[str, str] = {}
+    if run is not None:
+        defaults |= run.headers
+    defaults |= headers.from_source(source)
+    return [call.with_headers(defaults) for call in calls]
 
 
 def hold(connection: Connection, calls: list[Call[Any]]) -> list[int]:
-    """Hold the calls if this thread has an open transaction."""
+    """Hold the calls until this thread's open database transactions commit, and return their ids.
+    If none is open, enqueue nothing and return an empty list."""
     from raftnet.tasks.integrations import transactions
-    if not (open_ones := transactions.open_ones(connection.is_testing)):
+    open_transactions = transactions.open_ones(connection.is_testing)
+    if not open_transactions:
         return []
-    held = Held(connection, calls)
-    transactions.after_commit(open_ones, functools.partial(_commit, held))
+    held = oncommit.hold(connection, calls)
+    transactions.after_commit(open_transactions, functools.partial(_commit, held))
     return held.ids
 
 
-def _commit(held: Held) -> None:
-    """Even a stopped job waits out an outage here, because its worker may exit right after it."""
-    if (run := active.get()) is None:
+def _commit(held: oncommit.Held) -> None:
+    """Release held calls. Inside a job, wait out an outage even if the job is told to stop, because
+    its worker may exit right after it, together with the thread that would retry."""
+    run = active.get()
+    if run is None:
         held.commit()
         return
     with outages.retrying_until(run.message, lambda _: False):
         held.commit()
 
 
-def _request(connection: Connection, calls: list[Call[Any]],
-             is_single: bool) -> Callable[[Client], Any]:
+def _enqueue_request(connection: Connection, calls: list[Call[Any]],
+                     is_single: bool) -> Callable[[Client], Any]:
+    """Return a function that enqueues the calls with either a Client or an AsyncClient."""
     now = connection.now()
     if is_single:
-        return functools.partial(_enqueue, calls[0], now)
+        return functools.partial(_enqueue_one, calls[0], now)
     operations = merged(call.operation(now) for call in calls)
     return lambda client: client.execute(operations)
 
 
-def _enqueue(call: Call[Any], now: float, client: Client) -> int:
+def _enqueue_one(call: Call[Any], now: float, client: Client) -> int:
     options = call.options
     return client.queue(options["queue"]).enqueue(
         call.body(**tracing.outgoing()), options.get("priority", 0), call.delay(now),
@@ -86,5 +108,8 @@ def _enqueue(call: Call[Any], now: float, client: Client) -> int:
         keep_s=options.get("keep", 0))
 
 
-def _ids(found: int | list[list[int]]) -> list[int]:
-    return [found] if isinstance(found, int) else [id for some in found for id in some]
+def _ids_in(reply: int | list[list[int]]) -> list[int]:
+    """Return the ids in the reply to one enqueue, or to a transaction of enqueues."""
+    if isinstance(reply, int):
+        return [reply]
+    return list(itertools.chain.from_iterable(reply))

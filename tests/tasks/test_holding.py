@@ -10,7 +10,7 @@ from tools.processes import wait_until
 
 class HoldingTest(AppCase):
     def hold(self, *values, **options):
-        return oncommit.Held(self.cluster, list(map(self.note.using(**options).bind, values)))
+        return oncommit.hold(self.cluster, list(map(self.note.using(**options).bind, values)))
 
     def test_only_committed_calls_run_and_nothing_stays(self):
         self.hold("rolled back", group="a")

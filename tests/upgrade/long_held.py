@@ -24,13 +24,14 @@ app = App("shop")
 def remind():
     return app.client.queue("shop").inspect(1, state="all")[0]      # the cluster time
 """
+OLD_IMPORT = "from raftnet.tasks.holding import Held as hold"
+NEW_IMPORT = "from raftnet.tasks.delivery.oncommit import hold"
 PRODUCER = f"""
-from raftnet.tasks.delivery.oncommit import Held
 from shop import app, remind
 
 call = remind.using(delay={DELAY_S}).bind()
-Held(app.connection, [call])        # it is rolled back
-held = Held(app.connection, [call] * 4)
+hold(app.connection, [call])        # it is rolled back
+held = hold(app.connection, [call] * 4)
 print([held.ids, app.client.queue("shop").inspect(id=held.ids[0])[1][0].sent_ms], flush=True)
 input()
 held.commit()
@@ -59,7 +60,8 @@ class RollingUpgradeTest(unittest.TestCase):
 
     def hold(self):
         """Return an old and a new producer, each with an open transaction."""
-        producers = [self.start(root, "-c", PRODUCER) for root in (self.old, ROOT)]
+        producers = [self.start(self.old, "-c", OLD_IMPORT + PRODUCER),
+                     self.start(ROOT, "-c", NEW_IMPORT + PRODUCER)]
         for producer in producers:
             ids, sent_ms = json.loads(producer.stdout.readline())
             self.due_ms |= dict.fromkeys(ids, sent_ms + 1000 * DELAY_S)

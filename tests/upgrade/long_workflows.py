@@ -14,7 +14,7 @@ from pathlib import Path
 
 import raftnet.tasks
 from raftnet.client import Client
-from raftnet.tasks.delivery.oncommit import Held
+from raftnet.tasks.delivery.oncommit import hold
 from tests.tasks.generated import simulation
 from tests.tasks.generated.programs import FEATURES
 from tests.thorough import runs
@@ -89,8 +89,8 @@ class HeldTest(unittest.TestCase):
         _, note = (app.task(name="note")(lambda value: seen.append(value)) for app in apps)
         with apps[0].testing() as cluster:
             cluster.enqueued = lambda: None
-            Held(cluster, [note.bind("rolled back")])
-            Held(cluster, [note.bind("now"), note.using(delay="1h").bind("later")]).commit()
+            hold(cluster, [note.bind("rolled back")])
+            hold(cluster, [note.bind("now"), note.using(delay="1h").bind("later")]).commit()
             cluster.run("59m")
             self.assertEqual(seen, ["now"])
             cluster.run("31d", raises=False)

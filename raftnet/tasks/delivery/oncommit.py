@@ -1,11 +1,13 @@
-"""Held messages: enqueues that take effect when a database transaction commits.
+"""Held calls: enqueues that take effect when a database transaction commits.
 
-They have the longest delay, and their field `parent` names a marker key, as in children.py. The
-commit deletes the marker and promotes them. No message runs while its marker exists.
+`hold` enqueues the messages at once, with the longest delay. Their field `parent` names a *marker*
+key, and no message runs while its marker exists. After the commit, `Held.commit` *releases* them:
+it deletes the marker and promotes them. After a rollback nothing happens, until uncommitted.py
+drops the messages at the end of their delay.
 
 A call with a delay of its own gets that delay back at the commit. A cluster below state version 6
-cannot do that, so a timer message promotes the call later. A worker of 0.1.0 retries that unknown
-task, and cannot run the call too early.
+cannot do that, so a *timer* message promotes the call later. A worker of 0.1.0 does not know the
+timer's task and retries it, so it cannot run the call too early.
 """
 
 import logging
@@ -27,100 +29,130 @@ from raftnet.tasks.delivery import uncommitted
 from raftnet.tasks.delivery.conditional import execute_if
 from raftnet.tasks.workflows.checkpoints import DELAY_MAX_S
 from raftnet.tasks.workflows.children import MARKER_S
-from raftnet.wire import reservedkeys
+from raftnet.wire.reservedkeys import HELD
 
 TIMER = "raftnet.promote"       # the name of a built-in task
+_TIMER_PRIORITY = 7             # the highest
 _IDS_MAX = MachineConfig().ids_per_command_max
-_PAUSE_S = 1.0
-_Route = tuple[Connection, str]     # with a queue, because only its shard may be down
+_PAUSE_S = 1.0                  # between two rounds of retries
+
+
+class _Route(NamedTuple):
+    """Where a release is sent. The queue matters because only its shard may be down."""
+
+    connection: Connection
+    queue: str
 
 
 class _Batch(NamedTuple):
-    """Held messages that one command can promote. `due` is the Unix time when their delay ends."""
+    """Held messages that one command can promote."""
 
     queue: str
     ids: list[int]
-    delay_s: float
-    due: float
+    delay_s: float      # the calls' own delay
+    due: float          # the Unix time at which that delay ends
 
-    def promote(self) -> Operation:
+    def promote_operation(self) -> Operation:
         return {"promote": self.queue, "ids": self.ids, "delay": SinceEnqueue(self.delay_s)}
 
-    def timer(self, now: float) -> Operation:
-        options = {"queue": self.queue, "priority": 7, "ttl": DELAY_MAX_S,
-                   "delay": min(max(self.due - now, 0), DELAY_MAX_S)}
+    def timer_operation(self, now: float) -> Operation:
+        """Return the enqueue of a timer that promotes these messages when they are due."""
+        left_s = min(max(self.due - now, 0), DELAY_MAX_S)
+        options = {"queue": self.queue, "priority": _TIMER_PRIORITY, "ttl": DELAY_MAX_S,
+                   "delay": left_s}
         return Call(TIMER, self.ids, {}, options).operation(now)
 
 
+def hold(connection: Connection, calls: list[Call[Any]]) -> "Held":
+    """Enqueue the calls so that they do not run before `commit` is called on the result."""
+    if any(call.is_unique or call.options.get("dedup") is not None for call in calls):
+        raise TypeError("a call with unique or dedup cannot wait for the commit: write "
+                        "transaction.on_commit(lambda: task.using(...).enqueue(...))")
+    now = connection.now()
+    queue = calls[0].options["queue"]
+    marker = HELD.key(queue, os.urandom(10).hex())
+    enqueues = merged(call.operation(now, parent=marker) for call in calls)
+    own_delays_s = [bounded_milliseconds(enqueue["delay"], "delay", "delay_ms_max") / 1000
+                    for enqueue in enqueues]
+
+    operations: list[Operation] = [{"put": marker, "json": [now, len(calls)], "ttl": MARKER_S}]
+    operations += [enqueue | {"delay": DELAY_MAX_S} for enqueue in enqueues]
+    _, *id_lists = connection.client.execute(operations)
+
+    batches = []
+    for enqueue, ids, delay_s in zip(enqueues, id_lists, own_delays_s, strict=True):
+        for start in range(0, len(ids), _IDS_MAX):
+            batch_ids = ids[start:start + _IDS_MAX]
+            batches.append(_Batch(enqueue["enqueue"], batch_ids, delay_s, due=now + delay_s))
+    return Held(_Route(connection, queue), marker, batches)
+
+
 class Held:
-    """Creating it enqueues the calls, with the `ids`."""
+    """The messages of one call of `hold`."""
 
-    error: RaftnetError | None = None       # of the last attempt to release them
-    _is_disturbed = False                   # someone has cancelled or promoted a message
-
-    def __init__(self, connection: Connection, calls: list[Call[Any]]) -> None:
-        self.connection, now = connection, connection.now()
-        self.route = connection, (queue := calls[0].options["queue"])
-        self._marker = reservedkeys.HELD.key(queue, os.urandom(10).hex())
-        if any(call.is_unique or call.options.get("dedup") is not None for call in calls):
-            raise TypeError("a call with unique or dedup cannot wait for the commit: write "
-                            "transaction.on_commit(lambda: task.using(...).enqueue(...))")
-        operations = merged(call.operation(now, parent=self._marker) for call in calls)
-        delays = [bounded_milliseconds(each["delay"], "delay", "delay_ms_max") / 1000
-                  for each in operations]
-        _, *found = connection.client.execute([
-            {"put": self._marker, "json": [now, len(calls)], "ttl": MARKER_S},
-            *(each | {"delay": DELAY_MAX_S} for each in operations)])
-        self.ids = [id for ids in found for id in ids]
-        self._batches = [_Batch(each["enqueue"], ids[at:at + _IDS_MAX], delay_s, now + delay_s)
-                         for each, ids, delay_s in zip(operations, found, delays, strict=True)
-                         for at in range(0, len(ids), _IDS_MAX)]
+    def __init__(self, route: _Route, marker: str, batches: list[_Batch]) -> None:
+        self.route = route
+        self.ids: list[int] = []
+        for batch in batches:
+            self.ids += batch.ids
+        self.error: RaftnetError | None = None      # of the last attempt to release them
+        self._marker = marker
+        self._batches = batches
+        self._is_disturbed = False      # someone has cancelled or promoted one of the messages
 
     def commit(self) -> None:
-        """Let the calls run. The database has committed, so an outage raises no exception."""
-        self.error = _late.outage_of(self.route) or self.release()
+        """Let the calls run. The database has already committed, so an outage raises no exception:
+        a thread keeps trying instead."""
+        self.error = _retries.known_outage(self.route) or self.try_release()
         if self.error:
             logging.getLogger(NAME).error(
                 "job %d of %s is committed but still held (%s); this process keeps trying. If it "
                 "exits first, delete the key %s and promote the messages that contain this name",
-                self.ids[0], self.route[1], self.error, self._marker)
-            _late.add(self)
-        self.connection.enqueued()
+                self.ids[0], self.route.queue, self.error, self._marker)
+            _retries.add(self)
+        self.route.connection.enqueued()
 
-    def release(self) -> RaftnetError | None:
-        """Make one attempt, and return its error."""
+    def try_release(self) -> RaftnetError | None:
+        """Try once to release the messages. Returns the error, or None on success."""
         try:
             try:
-                self._release(promoted=self._batches, timed=[])
+                self._release(to_promote=self._batches, for_timers=[])
             except RefusedError as error:
                 if not is_too_old(error):
                     raise
-                self._release_with_timers()
+                self._release_on_older_cluster()
         except RaftnetError as error:
             return error
         return None
 
-    def _release_with_timers(self) -> None:
-        now = self.connection.now()
-        overdue = [batch._replace(delay_s=0) for batch in self._batches if batch.due <= now]
-        self._release(promoted=overdue, timed=[batch for batch in self._batches if batch.due > now])
+    def _release_on_older_cluster(self) -> None:
+        """Promote the messages that are due, and enqueue timers for the others."""
+        now = self.route.connection.now()
+        due = [batch._replace(delay_s=0) for batch in self._batches if batch.due <= now]
+        not_due = [batch for batch in self._batches if batch.due > now]
+        self._release(to_promote=due, for_timers=not_due)
 
-    def _release(self, promoted: list[_Batch], timed: list[_Batch]) -> None:
-        client = self.connection.client
-        is_held: Operation = {"kv": self._marker, "present": True}
+    def _release(self, to_promote: list[_Batch], for_timers: list[_Batch]) -> None:
+        """Delete the marker, promote messages and enqueue timers. This can safely be repeated,
+        because the transaction requires the marker."""
+        connection = self.route.connection
+        client = connection.client
+        is_still_held: Operation = {"kv": self._marker, "present": True}
         operations: list[Operation] = [{"delete": self._marker}]
-        operations += [batch.timer(self.connection.now()) for batch in timed]
+        operations += [batch.timer_operation(connection.now()) for batch in for_timers]
+        promotes = [batch.promote_operation() for batch in to_promote]
         try:
-            execute_if(client, is_held, operations + [batch.promote() for batch in promoted])
+            execute_if(client, is_still_held, operations + promotes)
         except RefusedError as error:
             if error.status != Status.ABORTED:
                 raise
             self._is_disturbed = True
-        if not self._is_disturbed:
-            return
-        execute_if(client, is_held, operations)
-        for batch in promoted:
-            promote_committed(client, batch.queue, batch.ids, batch.delay_s)
+
+        # One message that is no longer delayed aborts the transaction, so promote outside of it.
+        if self._is_disturbed:
+            execute_if(client, is_still_held, operations)
+            for batch in to_promote:
+                promote_committed(client, batch.queue, batch.ids, batch.delay_s)
 
 
 def promote_committed(client: Client, queue: str, ids: list[int], delay_s: float = 0) -> None:
@@ -130,36 +162,55 @@ def promote_committed(client: Client, queue: str, ids: list[int], delay_s: float
         uncommitted.redrive(client, queue, outcomes.failed)
 
 
-class _Late:
-    """The commits that the cluster has not taken yet. A thread repeats them in order."""
+def marker_of(body: dict[str, Any]) -> str | None:
+    """Return the marker that a message names, if the message was held."""
+    marker = body.get("parent")
+    if not isinstance(marker, str):
+        return None
+    start, slash, _ = marker.rpartition("/")
+    if (start + slash).endswith(HELD.folder):
+        return marker
+    return None
+
+
+class _Retries:
+    """The committed calls whose release has failed. One thread for each route retries in order."""
 
     def __init__(self) -> None:
         self.reset()
 
     def reset(self) -> None:
-        self._waiting: dict[_Route, dict[Held, None]] = {}
+        self._waiting: dict[_Route, dict[Held, None]] = {}      # the inner dict is an ordered set
         self._lock = threading.Lock()
 
-    def outage_of(self, route: _Route) -> RaftnetError | None:
-        """Return the error if nobody answers, so that further commits need not wait for it."""
+    def known_outage(self, route: _Route) -> RaftnetError | None:
+        """Return the last error if the route's nodes do not answer. A further commit then need not
+        wait for its own timeout."""
         with self._lock:
-            error = next((held.error for held in self._waiting.get(route, ()) if held.error), None)
-        return error if isinstance(error, NoAnswerError) else None
+            for held in self._waiting.get(route, ()):
+                error = held.error
+                if isinstance(error, NoAnswerError):
+                    return error
+                if error is not None:
+                    return None
+        return None
 
     def add(self, held: Held) -> None:
         with self._lock:
             if held.route not in self._waiting:
-                start_thread(threading.Thread(target=self._repeat, args=[held.route], daemon=True))
+                start_thread(threading.Thread(target=self._retry, args=[held.route], daemon=True))
             self._waiting.setdefault(held.route, {})[held] = None
 
-    def _repeat(self, route: _Route) -> None:
+    def _retry(self, route: _Route) -> None:
+        """Retry the releases of one route until all have succeeded."""
         while True:
             with self._lock:
-                if not (waiting := list(self._waiting.get(route, ()))):
+                waiting = list(self._waiting.get(route, ()))
+                if not waiting:
                     self._waiting.pop(route, None)      # missing if `add` was interrupted
                     return
             for held in waiting:
-                held.error = held.release()
+                held.error = held.try_release()
                 if isinstance(held.error, NoAnswerError):
                     break
                 if held.error is None:
@@ -168,20 +219,6 @@ class _Late:
             time.sleep(_PAUSE_S)
 
 
-_late = _Late()
+_retries = _Retries()
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_late.reset)
-
-
-# --- in a worker
-
-
-def marker_of(body: dict[str, Any]) -> str | None:
-    """Return the marker of a message that was held."""
-    parent = body.get("parent")
-    if not isinstance(parent, str):
-        return None
-    folder, slash, _ = parent.rpartition("/")
-    if (folder + slash).endswith(reservedkeys.HELD.folder):
-        return parent
-    return None
+    os.register_at_fork(after_in_child=_retries.reset)

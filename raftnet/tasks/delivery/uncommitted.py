@@ -1,8 +1,11 @@
 """Settles a held message (oncommit.py) that reaches a worker although no commit has released it.
 
-After 30 days, that is a rollback. Earlier, someone has promoted the message, and its transaction
-may still commit, so it is held again. But a message that was delivered blocks its group, and its
-ttl runs. Such a message waits as a dead letter instead, which the commit redrives.
+If it was held for a day or more, usually for its whole delay, its transaction counts as rolled
+back, and it is dropped. If it arrives earlier, someone has promoted it. Its transaction may still
+commit, so it is held again.
+
+But once a message has been delivered, it blocks its group, and its ttl runs. So a message with a
+group or a ttl waits as a dead letter instead, and the commit redrives it.
 """
 
 import contextlib
@@ -22,16 +25,17 @@ _REASON = "it was promoted, but its database transaction has not committed"
 
 
 def settle_if_held(store: Checkpoints, marker: str) -> None:
-    """Do nothing if the transaction has committed."""
+    """Drop the message, reject it or hold it again. If its marker is gone, the transaction has
+    committed, so do nothing."""
     message = store.message
     with store.guarded():
-        item = message.client.kv_get(marker)
-    if item is None:
+        marker_item = message.client.kv_get(marker)
+    if marker_item is None:
         return
-    held_since, call_count = item.json()
+    held_since, call_count = marker_item.json()
     name = f"job {message.id} of {message.queue}"
     is_held: Operation = {"kv": marker, "present": True}
-    with contextlib.suppress(Conflict):
+    with contextlib.suppress(Conflict):     # the commit has just happened, so the job runs
         if store.now() - held_since >= DAY_S:
             operations: list[Operation] = [{"ack": message}, {"delete": store.keys.result}]
             if call_count == 1:     # else the other calls still need the marker
@@ -50,9 +54,11 @@ def settle_if_held(store: Checkpoints, marker: str) -> None:
 
 
 def redrive(client: Client, queue: str, ids: list[int]) -> None:
-    """Bring back those of the messages that `settle_if_held` has made dead letters."""
-    dead = client.queue(client.queue(queue).describe().settings["dead_letter"] or f"{queue}.dead")
+    """Redrive each of these messages that `settle_if_held` has made a dead letter."""
+    settings = client.queue(queue).describe().settings
+    dead_letters = client.queue(settings["dead_letter"] or f"{queue}.dead")
     for id in ids:
-        for message in dead.inspect(1, id=id, preview=1)[1]:
-            if message.history and message.history[-1].text == _REASON.encode():
-                dead.redrive(ids=[id])
+        _, listing = dead_letters.inspect(1, id=id, preview=1)
+        for listed in listing:
+            if listed.history and listed.history[-1].text == _REASON.encode():
+                dead_letters.redrive(ids=[id])
