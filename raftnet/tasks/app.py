@@ -40,11 +40,12 @@ from raftnet.tasks.headers import Source
 from raftnet.tasks.job import TaskJob, apps
 from raftnet.tasks.policies import PolicyOptions, policy_of
 from raftnet.tasks.running import builtin, surroundings
+from raftnet.tasks.running.definition import Definition, is_async
 from raftnet.tasks.running.hooks import Hook
-from raftnet.tasks.running.run import Definition, Run, active, is_async
+from raftnet.tasks.running.run import Run, active
 from raftnet.tasks.runningjob import RunningJob
 from raftnet.tasks.serialization.signatures import Signature
-from raftnet.tasks.task import AsyncTask, BaseTask, Task, checked
+from raftnet.tasks.task import AsyncTask, BaseTask, Task, checked_options
 
 if TYPE_CHECKING:
     from raftnet.client.values.poolfigures import PoolInfo
@@ -52,11 +53,11 @@ if TYPE_CHECKING:
 
 Parameters = ParamSpec("Parameters")
 Result = TypeVar("Result")
-_KEEP_S = 3600
+_KEEP_S = 3600      # how long results are stored by default
 # Slow to load, and a program that only enqueues does not need them.
 _FOR_ASYNCIO = ("raftnet.client.workers.asyncoutages", "raftnet.client.workers.loops",
                 "raftnet.tasks.workflows.aio.loops")
-_LIMIT_S_MAX = 1e9
+_LIMIT_S_MAX = 1e9      # a message's time limit above this is ignored
 
 
 class _Options(PolicyOptions, TaskOptions):
@@ -91,24 +92,32 @@ class App(Application):
                  headers: Source | None = None, on_commit: bool = False,
                  qualified_names: bool = False) -> None:
         queue_name(name)
-        if not (headers is None or callable(headers) and not is_async(headers)):
+        if headers is not None and (not callable(headers) or is_async(headers)):
             raise TypeError(f"headers must be a plain function that returns a dict of strings, not "
                             f"{headers!r:.100}")
         if not isinstance(defaults, Mapping | None):
             raise TypeError(f"defaults must be a dict of task options, not {defaults!r:.100}")
-        self._defaults = dict(defaults or {})
-        self._options = {"queue": name, "keep": _KEEP_S} | _split(self._defaults, "defaults")[1]
-        self.name, self.around, self.headers = name, list(around), headers
-        self._on_commit, self._qualified_names = on_commit, qualified_names
-        self._to_discover: list[tuple[str, ...]] = []
+        self.name = name
+        self.around = list(around)
+        self.headers = headers
+        self._on_commit = on_commit
+        self._qualified_names = qualified_names
         self.__module__ = sys._getframe(1).f_globals.get("__name__", "")    # for pickle
-        self._names_cluster = servers is not None or secret is not None
+
+        self._defaults = dict(defaults or {})
+        _, default_call_options = _split_options(self._defaults, "defaults")
+        self._call_options = {"queue": name, "keep": _KEEP_S} | default_call_options
+
+        self._has_own_cluster = servers is not None or secret is not None
         self._own = Connection(lambda: Client(servers, timeout_s, secret=secret))
-        self._given: Connection | None = None       # by a worker or a test
-        self._definitions: dict[str, Definition] = {}
-        self._described: tuple[LeasedMessage | None, dict[str, Any] | None] = None, None
+        self._given: Connection | None = None       # by a worker or a test; it replaces `_own`
+
+        self._definitions: dict[str, Definition] = {}       # by the task's name
         self._task_queues = {name}
         self._deployment = Deployment(lambda: name)
+        self._to_discover: list[tuple[str, ...]] = []       # the postponed calls of `discover`
+        # `describe` has parsed this message. Its job starts next, and need not parse it again.
+        self._described: tuple[LeasedMessage | None, dict[str, Any] | None] = (None, None)
         apps[self] = None
 
     def __reduce__(self) -> str:
@@ -120,11 +129,14 @@ class App(Application):
 
     @property
     def connection(self) -> Connection:
-        """The cluster of the worker or test, or else the one that the arguments name."""
+        """The connection of the worker or test, or else the one that the app's arguments name.
+        Inside a task of another app, an app that names no cluster uses that task's connection."""
         if self._given is not None:
             return self._given
         run = active.get()
-        return self._own if run is None or self._names_cluster else run.connection
+        if run is None or self._has_own_cluster:
+            return self._own
+        return run.connection
 
     @property
     def client(self) -> Client:
@@ -138,7 +150,9 @@ class App(Application):
 
     def signature_of(self, task: str) -> Signature | None:
         """Return the converter of a task's values, if the app has a task with this name."""
-        return self._definitions[task].signature if task in self._definitions else None
+        if task not in self._definitions:
+            return None
+        return self._definitions[task].signature
 
     def workers(self) -> list["PoolInfo"]:
         """Return the running pools that serve the app's queues, each with its running jobs. Pools
@@ -146,9 +160,10 @@ class App(Application):
         from raftnet.client.calls.surveys import figures  # most programs do not need it
         if self.connection.is_testing:
             return []
-        client, names = self.client, list(map(queue_name, self.queues))
-        found = perform(client, lambda caller: figures(caller, names, client.timeout_s))
-        return [pool for pool in found.pools() if pool.state == "running"]
+        client = self.client
+        names = [queue_name(queue) for queue in self.queues]
+        published = perform(client, lambda caller: figures(caller, names, client.timeout_s))
+        return [pool for pool in published.pools() if pool.state == "running"]
 
     # --- declaring
 
@@ -175,32 +190,37 @@ class App(Application):
         if function is None:
             return functools.partial(self.task, name=name, **options)
         name = _checked_name(function, name, self._qualified_names)
-        on_failure = (self._defaults | options).get("on_failure")
-        policy, options = _split(self._defaults | options, name)
+        options = self._defaults | options
+        policy, call_options = _split_options(options, name)
         if name in self._definitions:
             raise MalformedError(f"two tasks are named {name}: give one of them name=, or use "
                                  "App(qualified_names=True)")
-        definition = Definition(function, Signature(function, name), is_async(function), policy,
-                                on_failure)
-        task: BaseTask[..., Any] = (AsyncTask if definition.is_async else Task)(
-            self, function, name, definition.signature, self._options | options)
+
+        signature = Signature(function, name)
+        definition = Definition(function, signature, is_async(function), policy,
+                                options.get("on_failure"))
+        task_class: type[BaseTask[..., Any]] = Task
+        if definition.is_async:
+            task_class = AsyncTask
+        task = task_class(self, function, name, signature, self._call_options | call_options)
+
+        queue = task.options["queue"]
         self._definitions[name] = definition
-        self._task_queues.add(queue := task.options["queue"])
-        if retries := policy.attempts - 1 if policy.attempts else policy.retries:
-            option = f"{policy.attempts} attempts" if policy.attempts else f"{retries} retries"
-            most = self._deployment.most_retries
-            most[queue] = max(most.get(queue, (0, "")), (retries, f"{name} has {option}"))
+        self._task_queues.add(queue)
+        self._deployment.note_task(name, queue, policy)
         return task
 
     def configure(self, queue: str | None = None, /, **settings: int | Time) -> None:
         """Declare a queue of the app (default: its own), with settings of Queue.configure. A pool
         applies them when it starts."""
-        self._deployment.configure(self.name if queue is None else queue, settings)
+        if queue is None:
+            queue = self.name
+        self._deployment.configure(queue, settings)
 
     def discover(self, *packages: str) -> None:
         """Import these packages with all their modules, or else the module `tasks` of each
         installed Django app. During an import, this is put off until a pool or a test starts."""
-        if not all(isinstance(name, str) and name.partition(".")[0] for name in packages):
+        if not all(_is_absolute_name(name) for name in packages):
             raise TypeError('discover takes names of packages, as in app.discover("shop.jobs"), '
                             f"not {packages!r:.100}")
         if discovery.is_too_early():
@@ -228,19 +248,26 @@ class App(Application):
         return self._deployment.remove_schedule(self.client, name)
 
     def _call_of(self, given: Any) -> Call[Any]:
+        """Return the call that a schedule was given. Raises TypeError if it is no valid call."""
         return listed([given])[0]
 
     # --- enqueueing
 
     def enqueue(self, calls: Iterable[Call[Result]]) -> list[TaskJob[Result]]:
         """Enqueue all of the calls or none."""
-        found = listed(calls)
-        return self._jobs(found, sending.send(self, found)) if found else []
+        call_list = listed(calls)
+        if not call_list:
+            return []
+        ids = sending.send(self, call_list)
+        return self._jobs(call_list, ids)
 
     async def aenqueue(self, calls: Iterable[Call[Result]]) -> list[TaskJob[Result]]:
         """`enqueue` for asyncio."""
-        found = listed(calls)
-        return self._jobs(found, await sending.asend(self, found)) if found else []
+        call_list = listed(calls)
+        if not call_list:
+            return []
+        ids = await sending.asend(self, call_list)
+        return self._jobs(call_list, ids)
 
     def _jobs(self, calls: list[Call[Any]], ids: list[int]) -> list[TaskJob[Any]]:
         return [TaskJob(call.options["queue"], id, self, call.signature)
@@ -251,16 +278,19 @@ class App(Application):
         """Replace the cluster with one in this process, whose time passes only in its `run`. With
         `eager`, each enqueue runs the jobs that are ready."""
         from raftnet.tasks.testing import TestCluster  # loads the nodes' state machine
-        earlier = self._given, self.event_loop
+        earlier_connection = self._given
+        earlier_event_loop = self.event_loop
         with contextlib.closing(TestCluster(self, eager)) as cluster:
-            self._given, self.event_loop = cluster, cluster.event_loop
+            self._given = cluster
+            self.event_loop = cluster.event_loop
             try:
                 self.prepare()
                 self.deploy()
                 with self._test_transactions():
                     yield cluster
             finally:
-                self._given, self.event_loop = earlier
+                self._given = earlier_connection
+                self.event_loop = earlier_event_loop
 
     def _test_transactions(self) -> contextlib.AbstractContextManager[None]:
         if not (self._on_commit and "django.db" in sys.modules):
@@ -268,7 +298,7 @@ class App(Application):
         from raftnet.tasks.integrations import transactions
         return transactions.testing()
 
-    # --- in a worker process
+    # --- in a worker process; the base class Application describes these methods
 
     @property
     def queues(self) -> list[str]:
@@ -276,7 +306,9 @@ class App(Application):
 
     @property
     def endpoint(self) -> Endpoint | None:
-        return self._own.client.endpoint if self._names_cluster else None
+        if not self._has_own_cluster:
+            return None
+        return self._own.client.endpoint
 
     def prepare(self) -> None:
         for packages in self._to_discover:
@@ -302,42 +334,55 @@ class App(Application):
 
     def describe(self, message: LeasedMessage) -> tuple[str, Policy]:
         body = read_body(message.data)
-        self._described = message, body     # the job starts next, and need not parse it again
         if body is None:
             return "", DEFAULT_POLICY
-        policy, limit_s = self._policy_of(body), body.get(TIME_LIMIT)
+        self._described = (message, body)
+        policy = self._policy_of(body)
+        limit_s = body.get(TIME_LIMIT)
         if isinstance(limit_s, int | float) and 0 < limit_s < _LIMIT_S_MAX:
             policy = policy._replace(call_limit_s=float(limit_s))
         return body["task"], policy
 
     def _policy_of(self, body: dict[str, Any]) -> Policy:
         task = self._definitions.get(body["task"])
-        return DEFAULT_POLICY if task is None else task.policy
+        if task is None:
+            return DEFAULT_POLICY
+        return task.policy
 
     def __call__(self, message: LeasedMessage) -> object:
         run = self._run_of(message)
-        return run.call_async() if run.task.is_async else run.call(self.event_loop)
+        if run.task.is_async:
+            return run.call_async()     # the worker runs this coroutine
+        return run.call(self.event_loop)
 
     async def run_async(self, message: LeasedMessage) -> object:
         from raftnet.client.workers.loops import in_thread
         run = self._run_of(message)
-        return await (run.call_async() if run.task.is_async
-                      else in_thread(run.call, self.event_loop))
+        if run.task.is_async:
+            return await run.call_async()
+        return await in_thread(run.call, self.event_loop)
 
     def _run_of(self, message: LeasedMessage) -> Run:
-        (described, body), self._described = self._described, (None, None)
-        body = body if body and described is message else checked_body(message.data)
-        if (task := self._definitions.get(body["task"])) is None:
+        """Return the run of a message. Raises Reject if the message is not a task."""
+        described_message, body = self._described
+        self._described = (None, None)
+        if body is None or described_message is not message:
+            body = checked_body(message.data)
+        task = self._definitions.get(body["task"])
+        if task is None:
             return builtin.run_of(message, body, self, self._definitions)
         return Run(task, message, body, self, self._definitions)
 
 
 def _checked_name(function: Any, name: Any, is_qualified: bool) -> str:
+    """Return the name of a new task. Raises TypeError if the function cannot be a task."""
     if not callable(function):
         raise TypeError(f"a task must be a function, not {function!r:.100}: pass options by name, "
                         'as in @app.task(name="mail")')
-    if name is None and (name := getattr(function, "__name__", None)) and is_qualified:
-        name = f"{_module_of(function)}.{name}"
+    if name is None:
+        name = getattr(function, "__name__", None)
+        if name and is_qualified:
+            name = f"{_module_of(function)}.{name}"
     if not isinstance(name, str) or not name:
         raise TypeError(f"the task {function!r:.100} needs a name: pass name= with a string")
     if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
@@ -345,26 +390,38 @@ def _checked_name(function: Any, name: Any, is_qualified: bool) -> str:
     return name
 
 
-def _split(options: dict[str, Any], owner: str) -> tuple[Policy, dict[str, Any]]:
-    """Check a task's options. Returns those for workers, and those for its calls."""
-    if unknown := options.keys() - _Options.__annotations__.keys():
+def _split_options(options: dict[str, Any], owner: str) -> tuple[Policy, dict[str, Any]]:
+    """Check a task's options, and return its Policy for workers and the options of its calls.
+    Errors start with `owner`."""
+    unknown = options.keys() - _Options.__annotations__.keys()
+    if unknown:
         raise TypeError(f"{owner}: unknown option {min(map(str, unknown))}: besides its name, a "
                         f"task's options are {', '.join(_Options.__annotations__)}")
-    if (function := options.get("on_failure")) is not None:
-        try:
-            with contextlib.suppress(ValueError):       # a built-in function has no signature
-                inspect.signature(function, follow_wrapped=False).bind(None, "")
-        except TypeError:
-            raise TypeError(f"{owner}: on_failure must be a function with the parameters (job, "
-                            f"reason), not {function!r:.100}") from None
-    return policy_of(options, owner), checked({name: value for name, value in options.items()
-                                               if name in TaskOptions.__annotations__})
+    if options.get("on_failure") is not None:
+        _check_on_failure(options["on_failure"], owner)
+    call_options = {name: value for name, value in options.items()
+                    if name in TaskOptions.__annotations__}
+    return policy_of(options, owner), checked_options(call_options)
+
+
+def _check_on_failure(function: Any, owner: str) -> None:
+    try:
+        with contextlib.suppress(ValueError):       # a built-in function has no signature
+            inspect.signature(function, follow_wrapped=False).bind("job", "reason")
+    except TypeError:
+        raise TypeError(f"{owner}: on_failure must be a function with the parameters (job, "
+                        f"reason), not {function!r:.100}") from None
+
+
+def _is_absolute_name(package: object) -> bool:
+    return isinstance(package, str) and package != "" and not package.startswith(".")
 
 
 def _module_of(function: Any) -> str:
     """Return the name under which a pool imports the function's module, even if it is a script."""
     if function.__module__ not in ("__main__", "__mp_main__"):
         return function.__module__
-    found = vars(sys.modules[function.__module__])
-    return (found["__spec__"].name if found.get("__spec__")
-            else inspect.getmodulename(found.get("__file__", "")) or "__main__")
+    variables = vars(sys.modules[function.__module__])
+    if variables.get("__spec__"):       # it was started with python -m
+        return variables["__spec__"].name
+    return inspect.getmodulename(variables.get("__file__", "")) or "__main__"

@@ -26,9 +26,11 @@ class BaseTask(Generic[Parameters, Result]):
     def __init__(self, app: Connected, function: Callable[..., Any], name: str,
                  signature: Signature, options: Mapping[str, Any]) -> None:
         functools.update_wrapper(self, function, updated=())    # type: ignore[arg-type]
-        self.app, self.function, self.name = app, function, name
+        self.app = app
+        self.function = function
+        self.name = name
         self._signature = signature
-        self.options = checked(options)
+        self.options = checked_options(options)
 
     def __repr__(self) -> str:
         return f"<task {self.name} of the queue {self.options['queue']}>"
@@ -41,13 +43,14 @@ class BaseTask(Generic[Parameters, Result]):
     def using(self, **options: Unpack[Options]) -> Self:
         """Return the same task with other options: queue, priority, ttl, keep, delay or at, group,
         dedup or unique, headers, and a time_limit that is shorter than the task's or pool's."""
+        changed = checked_options(options)
         other = copy.copy(self)
-        other.options = self.options | (changed := checked(options))
+        other.options = self.options | changed
         if "delay" in changed:
             other.options.pop("at", None)
         if "headers" in changed:
             other.options["headers"] = self.options.get("headers", {}) | changed["headers"]
-        if None not in (other.options.get("unique"), other.options.get("dedup")):
+        if other.options.get("unique") is not None and other.options.get("dedup") is not None:
             raise TypeError("pass either unique or dedup, not both")
         return other
 
@@ -55,17 +58,21 @@ class BaseTask(Generic[Parameters, Result]):
         """Return a call for `app.enqueue`, `app.schedule`, `gather` or `then`. Raises TypeError if
         the arguments do not fit the function, or would not arrive as they were sent."""
         notes: dict[str, Any] = {}
-        return Call(self.name, *self._signature.encode_arguments(args, kwargs, notes), self.options,
-                    self._signature, notes)
+        json_args, json_kwargs = self._signature.encode_arguments(args, kwargs, notes)
+        return Call(self.name, json_args, json_kwargs, self.options, self._signature, notes)
 
     def enqueue(self, /, *args: Parameters.args, **kwargs: Parameters.kwargs) -> TaskJob[Result]:
         """Enqueue a call with these arguments, which `bind` checks."""
-        return self.job(sending.send(self.app, [self.bind(*args, **kwargs)], True)[0])
+        call = self.bind(*args, **kwargs)
+        (id,) = sending.send(self.app, [call], is_single=True)
+        return self.job(id)
 
     async def aenqueue(self, /, *args: Parameters.args,
                        **kwargs: Parameters.kwargs) -> TaskJob[Result]:
         """`enqueue` for asyncio."""
-        return self.job((await sending.asend(self.app, [self.bind(*args, **kwargs)], True))[0])
+        call = self.bind(*args, **kwargs)
+        (id,) = await sending.asend(self.app, [call], is_single=True)
+        return self.job(id)
 
     def job(self, id: int | str) -> TaskJob[Result]:
         """Return the job with this id in the task's queue. This sends no request."""
@@ -92,32 +99,49 @@ class AsyncTask(BaseTask[Parameters, Result]):
         return self.function(*args, **kwargs)
 
 
-def checked(options: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the options with their times in seconds. Raises TypeError or MalformedError."""
-    found = {name: value for name, value in options.items()
-             if value is not None or name not in ("queue", "delay", "at")}
-    if unknown := found.keys() - Options.__annotations__.keys():
+def checked_options(given: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a call's options in their normal form, with times in seconds. Raises TypeError or
+    MalformedError."""
+    options = dict(given)
+    for name in ("queue", "delay", "at"):       # for these, None means "unchanged"
+        if options.get(name) is None:
+            options.pop(name, None)
+    unknown = options.keys() - Options.__annotations__.keys()
+    if unknown:
         raise TypeError(f"unknown option {min(unknown)}: a call's options are "
                         + ", ".join(Options.__annotations__))
-    if "at" in found and "delay" in found:
+
+    if "at" in options and "delay" in options:
         raise TypeError("pass either delay or at, not both")
-    if isinstance(found.get("delay"), datetime):
-        found["at"] = found.pop("delay")
-    if "at" in found and not (isinstance(at := found["at"], datetime)
-                              and at.utcoffset() is not None):
-        raise TypeError(f"at must be a datetime with a time zone, not {found['at']!r:.100}: add "
-                        "one with tzinfo=, or call .astimezone() if it is local time")
-    if "time_limit" in found:
-        found["time_limit"] = limit_of(found, "time_limit")
-    if "headers" in found:
-        found["headers"] = headers.checked(found["headers"])
-    if (key := found.get("unique")) is not None:
-        if isinstance(key, bool) or not isinstance(key, str | bytes | int | UUID):
-            raise TypeError(f"unique must be a key, such as a user's id, not {key!r:.100}: pass a "
-                            "string, an int or a UUID")
-        found["unique"] = (key.decode(errors="surrogateescape") if isinstance(key, bytes)
-                           else tag_text(key, "unique"))
-    if "queue" in found:
-        queue_name(found["queue"])
-    return found | {name: milliseconds(found[name], name) / 1000
-                    for name in found.keys() & {"delay", "ttl", "keep"}}
+    if isinstance(options.get("delay"), datetime):
+        options["at"] = options.pop("delay")
+    if "at" in options:
+        _check_due_time(options["at"])
+    if "time_limit" in options:
+        options["time_limit"] = limit_of(options, "time_limit")
+    if "headers" in options:
+        options["headers"] = headers.checked(options["headers"])
+    if options.get("unique") is not None:
+        options["unique"] = _unique_text(options["unique"])
+    if "queue" in options:
+        queue_name(options["queue"])        # raises if the name is invalid
+    for name in ("delay", "ttl", "keep"):
+        if name in options:
+            options[name] = milliseconds(options[name], name) / 1000
+    return options
+
+
+def _check_due_time(due: object) -> None:
+    if not isinstance(due, datetime) or due.utcoffset() is None:
+        raise TypeError(f"at must be a datetime with a time zone, not {due!r:.100}: add one with "
+                        "tzinfo=, or call .astimezone() if it is local time")
+
+
+def _unique_text(key: object) -> str | bytes:
+    """Return the key of a unique call as text. Raises TypeError."""
+    if isinstance(key, bool) or not isinstance(key, str | bytes | int | UUID):
+        raise TypeError(f"unique must be a key, such as a user's id, not {key!r:.100}: pass a "
+                        "string, an int or a UUID")
+    if isinstance(key, bytes):
+        return key.decode(errors="surrogateescape")
+    return tag_text(key, "unique")

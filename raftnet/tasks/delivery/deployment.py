@@ -1,4 +1,12 @@
-"""Deployment: the queue settings and schedules of an app, and applying them."""
+"""Deployment: the queue settings and schedules of an app, and applying them to the cluster.
+
+A *declared* schedule comes from `app.schedule`. A starting pool creates it, and removes it once the
+code no longer declares it. The key `APP/schedules` lists the queues that have such schedules, so
+that a pool also finds those in a queue that the code no longer names.
+
+A *runtime* schedule comes from `app.set_schedule`, and no pool removes it. The key `APP/set/DIGEST`
+has the name of its queue.
+"""
 
 import logging
 from collections.abc import Callable
@@ -10,13 +18,14 @@ from raftnet.client.core.logs import warn
 from raftnet.client.values.checks import queue_name
 from raftnet.client.values.settings import setting_values
 from raftnet.client.values.times import Time
-from raftnet.tasks.calls import Call, dumps, read_body
+from raftnet.client.workers.attempts import Policy
+from raftnet.tasks.calls import Call, read_body
 from raftnet.tasks.delivery import skipmissed
 from raftnet.tasks.delivery.conditional import digest
 from raftnet.wire import reservedkeys
 
-_PREFIX = "task:"           # of the names of schedules that belong to the code
-_OWNER = "raftnet_app"      # a field of their messages
+_DECLARED_PREFIX = "task:"      # starts the name of every declared schedule
+_OWNER_FIELD = "raftnet_app"    # the field of a schedule's message that names its app
 
 
 class Rule(NamedTuple):
@@ -28,133 +37,209 @@ class Rule(NamedTuple):
     skip_missed: bool
 
 
-class Deployment:
-    """The declarations of one app, whose name `owner` returns. The key `OWNER/schedules` lists the
-    queues that have its declared schedules, so that a later version can remove them from a queue
-    that it no longer names. `OWNER/set/DIGEST` has the queue of a schedule from run time."""
+class _ScheduleId(NamedTuple):
+    queue: str
+    name: str
 
-    def __init__(self, owner: Callable[[], str]) -> None:
-        self._owner = owner
-        self.is_complete = True     # false if a module with declarations may be missing
-        self.most_retries: dict[str, tuple[int, str]] = {}      # by queue, with a description
-        self._settings: dict[str, dict[str, Any]] = {}
-        self._schedules: dict[tuple[str, str], dict[str, Any]] = {}     # by queue and name
+
+class _RetryNeed(NamedTuple):
+    """How many retries a task needs, and the start of a warning that says so."""
+
+    retries: int
+    description: str
+
+
+class Deployment:
+    """The declarations of one app. `get_owner` returns the app's name."""
+
+    def __init__(self, get_owner: Callable[[], str]) -> None:
+        self._get_owner = get_owner
+        self.is_complete = True     # false if a module with declarations could not be imported
+        self._settings: dict[str, dict[str, Any]] = {}          # by queue
+        self._highest_retries: dict[str, _RetryNeed] = {}       # by queue
+        self._schedules: dict[_ScheduleId, dict[str, Any]] = {}     # arguments of Queue.schedule
 
     @property
     def queues(self) -> set[str]:
-        """The queues that are named here, except those for dead letters."""
-        dead = {settings.get("dead_letter") for settings in self._settings.values()}
-        return {queue for queue, _ in self._schedules} | {
-            queue for queue in self._settings if queue not in dead and not queue.endswith(".dead")}
+        """The queues that have schedules or settings, except for dead-letter queues."""
+        dead_letter_queues = {settings.get("dead_letter") for settings in self._settings.values()}
+        queues = {schedule.queue for schedule in self._schedules}
+        for queue in self._settings:
+            if queue not in dead_letter_queues and not queue.endswith(".dead"):
+                queues.add(queue)
+        return queues
+
+    # --- declaring
 
     def configure(self, queue: str, settings: dict[str, Any]) -> None:
+        """Declare a queue and its settings. Raises MalformedError if either is invalid."""
         queue_name(queue)
         if settings:
             setting_values(settings)
         self._settings[queue] = self._settings.get(queue, {}) | settings
 
-    def schedule(self, call: Call[Any], name: str | None, rule: Rule) -> None:
-        name = _PREFIX + (name or call.task)
-        if (place := (call.options["queue"], name)) in self._schedules:
-            raise MalformedError(f"two schedules are named {name}: give one of them name=")
-        self._schedules[place] = self._options(call, name, rule)
+    def note_task(self, name: str, queue: str, policy: Policy) -> None:
+        """Note a task's retries, so that `apply` can warn if its queue allows fewer."""
+        if policy.attempts:
+            need = _RetryNeed(policy.attempts - 1, f"{name} has {policy.attempts} attempts")
+        else:
+            need = _RetryNeed(policy.retries or 0, f"{name} has {policy.retries} retries")
+        if need.retries:
+            self._highest_retries[queue] = max(need, self._highest_retries.get(queue, need))
 
-    def _options(self, call: Call[Any], name: str, rule: Rule) -> dict[str, Any]:
-        """Return the arguments of Queue.schedule."""
+    def schedule(self, call: Call[Any], name: str | None, rule: Rule) -> None:
+        """Declare a schedule. Its default name is that of the task."""
+        name = _DECLARED_PREFIX + (name or call.task)
+        schedule = _ScheduleId(call.options["queue"], name)
+        if schedule in self._schedules:
+            raise MalformedError(f"two schedules are named {name}: give one of them name=")
+        self._schedules[schedule] = self._schedule_arguments(call, name, rule)
+
+    def _schedule_arguments(self, call: Call[Any], name: str, rule: Rule) -> dict[str, Any]:
+        """Return the keyword arguments of Queue.schedule."""
         options = call.options
-        if call.delay(0) or options.get("dedup") is not None:
+        if call.delay(now=0) or options.get("dedup") is not None:
             raise MalformedError(f"the schedule {name} cannot have a delay or a dedup id: remove "
                                  "that option")
-        body = call.body(**{_OWNER: self._owner(), skipmissed.FIELD: rule.skip_missed and name})
-        # The cluster replaces every {tick}, so those in the arguments get an escape.
-        return {"message": body.replace(b"{tick}", b"\\u007btick}")[:-1] + b', "tick": "{tick}"}',
-                "every_s": rule.every, "cron": rule.cron, "zone": rule.zone,
+        fields = {_OWNER_FIELD: self._get_owner()}
+        if rule.skip_missed:
+            fields[skipmissed.FIELD] = name
+        # The cluster replaces every {tick} with the time, so escape any in the call's arguments.
+        body = call.body(**fields).replace(b"{tick}", b"\\u007btick}")
+        message = body.removesuffix(b"}") + b', "tick": "{tick}"}'
+        return {"message": message, "every_s": rule.every, "cron": rule.cron, "zone": rule.zone,
                 "group": options.get("group") or name, "priority": options.get("priority", 0),
                 "ttl_s": options.get("ttl", 0)}
 
+    # --- runtime schedules
+
     def set_schedule(self, client: Client, name: str, call: Call[Any], rule: Rule) -> None:
-        """Create or replace a schedule that no pool removes."""
-        (key, earlier), queue = self._find(client, name), call.options["queue"]
-        client.queue(queue).schedule(name, **self._options(call, name, rule))
-        if earlier != queue:
-            client.queue(earlier).unschedule(name)
+        """Create or replace a runtime schedule, also if it was in another queue."""
+        key = self._runtime_key(name)
+        old_queue = self._read_queue(client, key)
+        queue = call.options["queue"]
+        client.queue(queue).schedule(name, **self._schedule_arguments(call, name, rule))
+        if old_queue != queue:
+            client.queue(old_queue).unschedule(name)
             client.execute([{"put": key, "json": queue}])
 
     def remove_schedule(self, client: Client, name: str) -> bool:
-        key, queue = self._find(client, name)
-        has_existed = client.queue(queue).unschedule(name)
+        """Remove a runtime schedule, and return whether it existed."""
+        key = self._runtime_key(name)
+        has_existed = client.queue(self._read_queue(client, key)).unschedule(name)
         client.execute([{"delete": key}])
         return has_existed
 
-    def _find(self, client: Client, name: str) -> tuple[str, str]:
-        """Return the key and the queue of a schedule from run time."""
-        if not isinstance(name, str) or name.startswith(_PREFIX):
-            raise MalformedError(f"a schedule's name must be a string, and {_PREFIX!r} starts only "
-                                 f"those of app.schedule: replace {name!r:.100}")
-        key = reservedkeys.RUNTIME_SCHEDULE.key(self._owner(), digest(dumps(name)))
+    def _runtime_key(self, name: str) -> str:
+        if not isinstance(name, str) or name.startswith(_DECLARED_PREFIX):
+            raise MalformedError(f"a schedule's name must be a string, and {_DECLARED_PREFIX!r} "
+                                 f"starts only those of app.schedule: replace {name!r:.100}")
+        return reservedkeys.RUNTIME_SCHEDULE.key(self._get_owner(), digest(name))
+
+    def _read_queue(self, client: Client, key: str) -> str:
+        """Return the queue of a runtime schedule. Without a key, it is the app's own queue."""
         item = client.kv_get(key)
-        return key, item.json() if item else self._owner()
+        if item is None:
+            return self._get_owner()
+        return item.json()
+
+    # --- when a pool starts
 
     def apply(self, client: Client, queues: list[str]) -> None:
-        """Change the settings, and make the schedules of these queues those of the code."""
+        """Apply the settings, and make the declared schedules of these queues match the code."""
         for queue, settings in self._settings.items():
             if settings:
                 client.queue(queue).configure(**settings)
         self._apply_schedules(client, queues)
-        for queue, (retries, description) in self.most_retries.items():
-            if 0 < client.queue(queue).describe().settings["delivery_limit"] <= retries:
+        for queue, need in self._highest_retries.items():
+            if 0 < client.queue(queue).describe().settings["delivery_limit"] <= need.retries:
                 logging.getLogger("raftnet").warning(
                     "%s, but the delivery limit of its queue allows fewer: add "
-                    "app.configure(%r, delivery_limit=%d)", description, queue, retries + 1)
+                    "app.configure(%r, delivery_limit=%d)",
+                    need.description, queue, need.retries + 1)
 
     def _apply_schedules(self, client: Client, queues: list[str]) -> None:
-        own = self._owner()
-        key = reservedkeys.DECLARED_SCHEDULES.key(own)
-        item = client.kv_get(key)
-        earlier = item.json() if item else []
-        owners = {(queue, old.name): _owner_of(client, queue, old.name)
-                  for queue in dict.fromkeys([*queues, *earlier])
-                  for old in client.schedules(queue) if old.name.startswith(_PREFIX)}
-        refused = []
-        for queue, name in self._schedules:
-            if (other := owners.get((queue, name))) not in (None, own):
-                warn(f"the schedule {name!r} of {queue} replaces that of the app {other!r:.100}: "
-                     "if you need both, give one of them name=")
-            if not self._create(client, queue, name):
-                refused.append((queue, name))
-        if self.is_complete:
-            self._remove_undeclared(client, owners, earlier)
-            if (scheduled := sorted({queue for queue, _ in self._schedules})) != earlier:
-                client.execute([{"put": key, "json": scheduled} if scheduled else {"delete": key}])
-        for queue, name in refused:     # a removal may have made room
-            if not self._create(client, queue, name):
-                warn(f"the schedule {name!r} of {queue} does not run, because the cluster has its "
-                     "maximum number of schedules: remove some, and restart a pool")
+        app_name = self._get_owner()
+        key = reservedkeys.DECLARED_SCHEDULES.key(app_name)
+        old_queues = []
+        if item := client.kv_get(key):
+            old_queues = item.json()
+        owners = _read_owners(client, [*queues, *old_queues])
 
-    def _create(self, client: Client, queue: str, name: str) -> bool:
+        without_room = []
+        for schedule in self._schedules:
+            owner = owners.get(schedule)
+            if owner is not None and owner != app_name:
+                warn(f"the schedule {schedule.name!r} of {schedule.queue} replaces that of the app "
+                     f"{owner!r:.100}: if you need both, give one of them name=")
+            if not self._create(client, schedule):
+                without_room.append(schedule)
+
+        if self.is_complete:
+            self._remove_undeclared(client, owners, old_queues)
+            new_queues = sorted({schedule.queue for schedule in self._schedules})
+            if new_queues != old_queues:
+                _store_queues(client, key, new_queues)
+
+        for schedule in without_room:       # a removal may have made room
+            if not self._create(client, schedule):
+                warn(f"the schedule {schedule.name!r} of {schedule.queue} does not run, because "
+                     "the cluster has its maximum number of schedules: remove some, and restart a "
+                     "pool")
+
+    def _create(self, client: Client, schedule: _ScheduleId) -> bool:
         """Create or replace a declared schedule. Returns False if there is no room for it."""
         try:
-            client.queue(queue).schedule(name, **self._schedules[queue, name])
+            client.queue(schedule.queue).schedule(schedule.name, **self._schedules[schedule])
         except MalformedError as error:
-            raise MalformedError(f"the schedule {name}: {error}") from error
+            raise MalformedError(f"the schedule {schedule.name}: {error}") from error
         except RefusedError as error:
             if error.limit != "schedules_max":
                 raise
             return False
         return True
 
-    def _remove_undeclared(self, client: Client, owners: dict[tuple[str, str], object],
-                           earlier: list[str]) -> None:
-        own = self._owner()
-        # Schedules of 0.1.0 name no app. They are ours in a queue where we had only such ones.
-        unmarked = {*earlier} - {queue for (queue, _), owner in owners.items() if owner == own}
-        for (queue, name), owner in owners.items():
-            if (queue, name) not in self._schedules and (
-                    owner == own or owner is None and queue in unmarked):
-                client.queue(queue).unschedule(name)
-                warn(f"removed the schedule {name!r} of {queue}, which the app no longer declares")
+    def _remove_undeclared(self, client: Client, owners: dict[_ScheduleId, object],
+                           old_queues: list[str]) -> None:
+        """Remove the app's schedules that the code no longer declares."""
+        app_name = self._get_owner()
+        # A schedule of 0.1.0 names no app. It is ours if we had schedules in its queue, and none of
+        # that queue's schedules names us.
+        queues_naming_us = {schedule.queue for schedule, owner in owners.items()
+                            if owner == app_name}
+        queues_of_0_1_0 = set(old_queues) - queues_naming_us
+        for schedule, owner in owners.items():
+            if owner is None:
+                is_ours = schedule.queue in queues_of_0_1_0
+            else:
+                is_ours = owner == app_name
+            if is_ours and schedule not in self._schedules:
+                client.queue(schedule.queue).unschedule(schedule.name)
+                warn(f"removed the schedule {schedule.name!r} of {schedule.queue}, which the app "
+                     "no longer declares")
 
 
-def _owner_of(client: Client, queue: str, name: str) -> object:
-    found = skipmissed.stored_schedule(client, queue, name)
-    return (found and read_body(found.message) or {}).get(_OWNER)
+def _read_owners(client: Client, queues: list[str]) -> dict[_ScheduleId, object]:
+    """Return the declared schedules that these queues have now, each with the name of its app."""
+    owners = {}
+    for queue in dict.fromkeys(queues):
+        for listed in client.schedules(queue):
+            if listed.name.startswith(_DECLARED_PREFIX):
+                owners[_ScheduleId(queue, listed.name)] = _read_owner(client, queue, listed.name)
+    return owners
+
+
+def _read_owner(client: Client, queue: str, name: str) -> object:
+    """Return the app that a schedule's message names, or None."""
+    schedule = skipmissed.stored_schedule(client, queue, name)
+    if schedule is None:
+        return None
+    body = read_body(schedule.message) or {}
+    return body.get(_OWNER_FIELD)
+
+
+def _store_queues(client: Client, key: str, queues: list[str]) -> None:
+    if queues:
+        client.execute([{"put": key, "json": queues}])
+    else:
+        client.execute([{"delete": key}])

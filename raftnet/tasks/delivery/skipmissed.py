@@ -1,7 +1,8 @@
 """`skip_missed`: a worker acknowledges the outdated ticks of a schedule without running them.
 
-In a busy queue, every tick may be outdated when its turn comes. So the first skip stores the newest
-tick in the key `QUEUE/ticks/DIGEST`, and that tick runs even if further ones have followed it.
+A *tick* is one planned time of a schedule. In a busy queue, every tick may be outdated when its
+turn comes. So the first skip stores the newest tick in the key `QUEUE/ticks/DIGEST`, and that tick
+runs even if further ones have followed it.
 """
 
 import contextlib
@@ -13,13 +14,13 @@ from raftnet.client.calls import schedules
 from raftnet.client.core.logs import NAME
 from raftnet.client.running import perform
 from raftnet.client.values.checks import queue_name
-from raftnet.tasks.calls import dumps, read_body
+from raftnet.tasks.calls import read_body
 from raftnet.tasks.delivery.conditional import digest
 from raftnet.tasks.workflows.checkpoints import DAY_S, Checkpoints
 from raftnet.wire import reservedkeys
 from raftnet.wire.schedules import Schedule
 
-FIELD = "raftnet_skip_missed"       # the schedule's name
+FIELD = "raftnet_skip_missed"       # of the message; its value is the schedule's name
 _SUCCESSORS_MAX = 20                # to look at; other jobs may share the schedule's group
 
 
@@ -36,36 +37,41 @@ def stored_schedule(client: Client, queue: str, name: str) -> Schedule | None:
     return perform(client, lambda _: schedules.get(queue_name(queue), name))
 
 
-def skip_if_outdated(store: Checkpoints, name: str, tick: int) -> None:
-    """A workflow that has stored something always continues."""
-    message, client = store.message, store.message.client
-    key = reservedkeys.TICKS.key(message.queue, digest(dumps(name)))
+def skip_if_outdated(store: Checkpoints, schedule_name: str, tick: int) -> None:
+    """Acknowledge the job's message if its schedule has a newer tick. A workflow that has stored
+    any entry has already started, so it is never skipped."""
+    message = store.message
+    client = message.client
+    key = reservedkeys.TICKS.key(message.queue, digest(schedule_name))
     with store.guarded():
-        if (item := client.kv_get(key)) is not None:
-            newest = item.json()
-        elif schedule := stored_schedule(client, message.queue, name):
-            newest = schedule.last_s
-        else:       # it was removed, or its ticks come from another queue
-            if _has_successor(message, name, tick) and not store.entries:
+        stored_tick = client.kv_get(key)
+        if stored_tick is not None:
+            tick_to_run = stored_tick.json()
+        elif schedule := stored_schedule(client, message.queue, schedule_name):
+            tick_to_run = schedule.last_s
+        else:       # the schedule was removed, or its ticks come from another queue
+            if _has_successor(message, schedule_name, tick) and not store.entries:
                 _skip(store)
             return
-        if tick >= newest or store.entries:
-            if item is not None:
+
+        if tick >= tick_to_run or store.entries:
+            if stored_tick is not None:
                 store.request([{"delete": key}])
             return
-        if item is None:
+        if stored_tick is None:
             with contextlib.suppress(RefusedError):     # skipping must work with full memory
-                client.execute([{"put": key, "json": newest, "ttl": DAY_S}])
+                client.execute([{"put": key, "json": tick_to_run, "ttl": DAY_S}])
         _skip(store)
 
 
-def _has_successor(message: LeasedMessage, name: str, tick: int) -> bool:
+def _has_successor(message: LeasedMessage, schedule_name: str, tick: int) -> bool:
     """Return whether a newer tick of the schedule is waiting in the message's group."""
     queue = message.client.queue(message.queue)
     for state in "behind", "ready":
-        for listed in queue.inspect(_SUCCESSORS_MAX, state=state, group=message.group)[1]:
+        _, listing = queue.inspect(_SUCCESSORS_MAX, state=state, group=message.group)
+        for listed in listing:
             body = read_body(listed.message) or {}
-            if body.get(FIELD) == name and (tick_of(body) or 0) > tick:
+            if body.get(FIELD) == schedule_name and (tick_of(body) or 0) > tick:
                 return True
     return False
 

@@ -1,65 +1,103 @@
 """Unique calls: at most one job of a task and key waits for its start.
 
-The key `QUEUE/unique/DIGEST` names the newest job. It is only a hint: a producer always checks that
-the job has not started, so no crash can block a key. A transaction cannot store the id that it
-creates. It stores the job's dedup id instead, with which any producer can ask for the job's id.
+The key `QUEUE/unique/DIGEST` names the newest such job. It is only a hint: a producer always checks
+that the job has not started, so no crash can block a key.
+
+A transaction cannot store the id that it creates. So a producer first stores a random *token*, in
+the transaction that enqueues the job with that token as its dedup id. Then it adds the job's id. If
+it dies in between, the next producer enqueues with the same token, and so learns the id.
 """
 
 import contextlib
 import os
-from typing import Any
+from typing import Any, NamedTuple
 
 from raftnet.client import Client, LeasedMessage, RaftnetError
-from raftnet.tasks.calls import Call, dumps
+from raftnet.tasks.calls import Call, Operation
 from raftnet.tasks.delivery.conditional import digest, execute_if
 from raftnet.tasks.workflows.checkpoints import DELAY_MAX_S
-from raftnet.wire import reservedkeys
-from raftnet.wire.reservedkeys import JobKeys
+from raftnet.wire.reservedkeys import UNIQUE, JobKeys
 
-FIELD = "raftnet_unique"        # DIGEST/DEDUP-ID
+FIELD = "raftnet_unique"        # of the message; its value is DIGEST/TOKEN
 _KEPT_S = 2 * DELAY_MAX_S       # unless a worker deletes the key
 
 
+class _Hint(NamedTuple):
+    """The key of a unique call. Its value is `TOKEN` at first, and then `TOKEN ID`."""
+
+    version: int = 0        # 0 if the key does not exist
+    token: str = ""
+    job_id: str = ""
+
+
 def enqueue(client: Client, call: Call[Any], now: float) -> int:
-    """Return the id of a job that starts after this call, or has been enqueued by it."""
-    queue, name = call.options["queue"], digest(dumps([call.task, call.options["unique"]]))
-    key = reservedkeys.UNIQUE.key(queue, name)
+    """Enqueue the call, unless a job with its key has yet to start. Returns the id of the job."""
+    queue = call.options["queue"]
+    name = digest([call.task, call.options["unique"]])
+    key = UNIQUE.key(queue, name)
     while True:
-        item = client.kv_get(key)
-        token, _, id = item.value.decode(errors="replace").partition(" ") if item else ("", "", "")
-        if id.isdecimal() and _has_not_started(client, JobKeys(queue, int(id))):
-            return int(id)
-        is_new, version = bool(id or not token), item.version if item else 0
-        token = os.urandom(8).hex() if is_new else token
-        operations = [call.operation(now, **{FIELD: f"{name}/{token}"}) | {"dedup": [token]},
-                      *[{"put": key, "value": token, "ttl": _KEPT_S}] * is_new]
-        if (found := execute_if(client, {"kv": key, "version": version}, operations)) is None:
+        hint = _read_hint(client, key)
+        if hint.job_id.isdecimal() and _has_not_started(client, JobKeys(queue, int(hint.job_id))):
+            return int(hint.job_id)
+
+        lacks_id = bool(hint.token) and not hint.job_id
+        token = hint.token
+        if not lacks_id:
+            token = os.urandom(8).hex()
+        operations = [call.operation(now, **{FIELD: f"{name}/{token}"}) | {"dedup": [token]}]
+        if not lacks_id:
+            operations.append(_put(key, token))
+        results = execute_if(client, {"kv": key, "version": hint.version}, operations)
+        if results is None:     # another producer was faster
             continue
-        ids = found[0]
+
+        ids = results[0]
+        is_our_job = not ids.duplicates
         try:
-            execute_if(client, {"kv": key, "equals": token},
-                       [{"put": key, "value": f"{token} {ids[0]}", "ttl": _KEPT_S}])
+            execute_if(client, {"kv": key, "equals": token}, [_put(key, f"{token} {ids[0]}")])
         except RaftnetError:
-            if ids.duplicates:      # else the call is enqueued, and the next producer stores its id
+            if not is_our_job:      # else the call is enqueued, and the next producer stores its id
                 raise
-        if not ids.duplicates:
+        if is_our_job:
             return ids[0]
+        # The job is another producer's. The next round checks that it has not started.
+
+
+def _read_hint(client: Client, key: str) -> _Hint:
+    item = client.kv_get(key)
+    if item is None:
+        return _Hint()
+    token, _, job_id = item.value.decode(errors="replace").partition(" ")
+    return _Hint(item.version, token, job_id)
+
+
+def _put(key: str, value: str) -> Operation:
+    return {"put": key, "value": value, "ttl": _KEPT_S}
 
 
 def _has_not_started(client: Client, job: JobKeys) -> bool:
-    """A workflow that has woken up differs from a new message only by its steps. The second look
-    shows that they were not missing because it has just finished."""
-    def looks_new() -> bool:
-        return any(each.state != "leased" and not (each.deliveries or each.waiting)
-                   for each in client.queue(job.queue).inspect(1, id=job.id, preview=1)[1])
+    """Return whether the job is in its queue, and has never run.
 
-    return looks_new() and client.kv_get(job.steps) is None and looks_new()
+    The message of a workflow that has woken up looks new, so check that it has no stored steps. The
+    steps would also be missing if the job had just finished, so then look at the message again."""
+    if not _looks_new(client, job):
+        return False
+    if client.kv_get(job.steps) is not None:
+        return False
+    return _looks_new(client, job)
+
+
+def _looks_new(client: Client, job: JobKeys) -> bool:
+    _, listing = client.queue(job.queue).inspect(1, id=job.id, preview=1)
+    return any(listed.state != "leased" and not listed.deliveries and not listed.waiting
+               for listed in listing)
 
 
 def forget(message: LeasedMessage, field: object) -> None:
-    """Free the key of a job that starts, unless it names a newer job."""
+    """Delete the key of a job that starts, unless the key already names a newer job. `field` is the
+    value of FIELD in the job's message."""
     name, _, token = str(field).partition("/")
-    key = reservedkeys.UNIQUE.key(message.queue, name)
+    key = UNIQUE.key(message.queue, name)
     with contextlib.suppress(RaftnetError):
         for value in (token, f"{token} {message.id}"):      # in the order of the producer's writes
             if execute_if(message.client, {"kv": key, "equals": value}, [{"delete": key}]):
