@@ -7,7 +7,8 @@ from raftnet.client import LeasedMessage
 
 
 class _Details:
-    """Not fields, so that a job can still be hashed, pickled and passed to `asdict`."""
+    """The attributes of a RunningJob that are not fields of the dataclass, so that a job can be
+    hashed, pickled and passed to `asdict`. A job that is created by hand lacks them."""
 
     __slots__ = ("_args", "_headers", "_kwargs", "_message")
 
@@ -23,9 +24,12 @@ class RunningJob(_Details):
     attempt: int
     tick: int | None = None
 
-    def _detailed(self, message: LeasedMessage, args: Any, kwargs: Any, headers: Any) -> Self:
-        for name, value in zip(_Details.__slots__, (args, headers, kwargs, message)):
-            object.__setattr__(self, name, value)
+    def _with_details(self, message: LeasedMessage, args: Any, kwargs: Any, headers: Any) -> Self:
+        """Set the slots of _Details, although the job is frozen, and return the job."""
+        object.__setattr__(self, "_message", message)
+        object.__setattr__(self, "_args", args)
+        object.__setattr__(self, "_kwargs", kwargs)
+        object.__setattr__(self, "_headers", headers)
         return self
 
     @property

@@ -1,4 +1,8 @@
-"""The functions with which a task waits without a worker: sleep, receive and gather."""
+"""The functions with which a task waits without a worker: sleep, receive and gather.
+
+Each has a *check*, a function that returns the wait's value if the wait is over, and otherwise
+Pending. A pending wait leaves the task's function, which starts again when the job wakes up.
+"""
 
 import contextlib
 import math
@@ -13,6 +17,7 @@ from raftnet.client.values.times import FORMS, Time, to_seconds
 from raftnet.tasks.calls import Call
 from raftnet.tasks.running.run import Run
 from raftnet.tasks.serialization import scalars, values
+from raftnet.tasks.serialization.signatures import Signature
 from raftnet.tasks.steps import checked_calls, running
 from raftnet.tasks.workflows import children, matching
 from raftnet.tasks.workflows.checkpoints import Leaving, TaskError
@@ -20,39 +25,47 @@ from raftnet.tasks.workflows.runstate import Pending, enclosing, is_due
 
 Result = TypeVar("Result")
 Timeout = Time | datetime | None
+_Check = Callable[[Run, str], Any]      # takes the run and the wait's key
 
 
-def _wait(kind: str, name: str, check: Callable[[Run, str], Any]) -> Any:
+def _wait(kind: str, name: str, check: _Check) -> Any:
+    """Return the value of a wait that is over. Otherwise raise Leaving, to suspend the job."""
     run = running()
     with run.progress.named(kind, name) as key:
         run.inbox.is_fresh = False
-        if not isinstance(found := run.progress.check(key, lambda: check(run, key)), Pending):
-            return found
+        result = run.progress.check(key, lambda: check(run, key))
+        if not isinstance(result, Pending):
+            return result
         if run.loops.has_branches:
             run.warn_once(f"{kind}() stops all parallel branches: write `await a{kind}(...)`")
-        run.progress.waits[key] = found
+        run.progress.waits[key] = result
         run.progress.abandon(enclosing.get())
         raise Leaving
 
 
-async def _await(kind: str, name: str, check: Callable[[Run, str], Any]) -> Any:
+async def _await(kind: str, name: str, check: _Check) -> Any:
+    """As `_wait`, but the job is suspended only when none of its branches can continue."""
     run = running()
     scheduler = run.loops.scheduler()
     async with scheduler.calling(kind, name) as key:
         return await scheduler.wait(key, lambda: check(run, key))
 
 
-def _end_of(time: Time | datetime, run: Run, what: str) -> float:
+def _unix_time(time: Time | datetime, run: Run, argument: str) -> float:
+    """Convert a datetime, or a duration from now. Raises TaskError, which names the `argument`."""
     if isinstance(time, datetime) and time.utcoffset() is not None:
         return time.timestamp()
     with contextlib.suppress(MalformedError):
-        if math.isfinite(seconds := to_seconds(time, "time")):
+        seconds = to_seconds(time, "time")
+        if math.isfinite(seconds):
             return run.connection.now() + seconds
-    raise TaskError(f"{what} needs a datetime with a time zone, or {FORMS}, not {time!r:.100}")
+    raise TaskError(f"{argument} needs a datetime with a time zone, or {FORMS}, not {time!r:.100}")
 
 
 def _deadline(timeout: Timeout, run: Run) -> float | None:
-    return None if timeout is None or timeout == math.inf else _end_of(timeout, run, "timeout")
+    if timeout is None or timeout == math.inf:
+        return None
+    return _unix_time(timeout, run, "timeout")
 
 
 # --- sleep
@@ -61,19 +74,21 @@ def _deadline(timeout: Timeout, run: Run) -> float | None:
 def sleep(name: str, time: Time | datetime) -> None:
     """Continue after this time, or at this datetime. The job holds no worker meanwhile, and its
     function then starts again from the first line."""
-    _wait("sleep", name, lambda run, key: _sleep(run, key, time))
+    _wait("sleep", name, lambda run, key: _check_sleep(run, key, time))
 
 
 async def asleep(name: str, time: Time | datetime) -> None:
     """`sleep` for async tasks."""
-    await _await("sleep", name, lambda run, key: _sleep(run, key, time))
+    await _await("sleep", name, lambda run, key: _check_sleep(run, key, time))
 
 
-def _sleep(run: Run, key: str, time: Time | datetime) -> Pending | None:
+def _check_sleep(run: Run, key: str, time: Time | datetime) -> Pending | None:
     if key not in run.store.entries:
-        run.store.note({key: _end_of(time, run, "sleep")})
-    end = run.store.entries[key]
-    return None if is_due(end, run.connection.now()) else Pending(end)
+        run.store.note({key: _unix_time(time, run, "sleep")})
+    wake_at = run.store.entries[key]
+    if is_due(wake_at, run.connection.now()):
+        return None
+    return Pending(wake_at)
 
 
 # --- receive
@@ -88,7 +103,7 @@ def receive(name: str, type: Any = Any, *, timeout: Timeout = None) -> Any: ...
 def receive(name: str, type: Any = Any, *, timeout: Timeout = None) -> Any:
     """Wait as `sleep` does for the event that `job.send(name, value)` sends, and return its value
     as this type. Raises TimeoutError after `timeout`. Later runs get the same outcome."""
-    return _wait("receive", name, lambda run, key: _receive(run, key, name, type, timeout))
+    return _wait("receive", name, lambda run, key: _check_receive(run, key, name, type, timeout))
 
 
 @overload
@@ -99,10 +114,11 @@ async def areceive(name: str, type: Any = Any, *, timeout: Timeout = None) -> An
 
 async def areceive(name: str, type: Any = Any, *, timeout: Timeout = None) -> Any:
     """`receive` for async tasks."""
-    return await _await("receive", name, lambda run, key: _receive(run, key, name, type, timeout))
+    return await _await("receive", name,
+                        lambda run, key: _check_receive(run, key, name, type, timeout))
 
 
-def _receive(run: Run, key: str, name: str, annotation: Any, timeout: Timeout) -> Any:
+def _check_receive(run: Run, key: str, name: str, annotation: Any, timeout: Timeout) -> Any:
     if isinstance(annotation, Time | datetime):
         raise TaskError(f"the second argument of receive must be a type, not {annotation!r:.100}: "
                         "pass a time as timeout=")
@@ -125,8 +141,9 @@ def gather(name: str, calls: Iterable[Call[Any]], errors: bool = False, *,
     """Enqueue each call exactly once, wait for all as `sleep` waits, and return their results in
     order. Raises ChildError if one has failed; with `errors`, a JobError takes its place. After
     `timeout`, it cancels the children that are not running, and raises TimeoutError."""
-    found = checked_calls(calls)
-    return _wait("gather", name, lambda run, key: _gather(run, key, found, errors, timeout))
+    call_list = checked_calls(calls)
+    return _wait("gather", name,
+                 lambda run, key: _check_gather(run, key, call_list, errors, timeout))
 
 
 @overload
@@ -140,31 +157,52 @@ async def agather(name: str, calls: Iterable[Call[Result]], errors: bool, *,
 async def agather(name: str, calls: Iterable[Call[Any]], errors: bool = False, *,
                   timeout: Timeout = None) -> list[Any]:
     """`gather` for async tasks."""
-    found = checked_calls(calls)
-    return await _await("gather", name, lambda run, key: _gather(run, key, found, errors, timeout))
+    call_list = checked_calls(calls)
+    return await _await("gather", name,
+                        lambda run, key: _check_gather(run, key, call_list, errors, timeout))
 
 
-def _gather(run: Run, key: str, calls: list[Call[Any]], errors: bool,
-            timeout: Timeout) -> list[Any] | Pending:
-    entry = children.gather(run.store, key, calls, errors, _deadline(timeout, run),
-                            run.body.get("groups"))
+def _check_gather(run: Run, key: str, calls: list[Call[Any]], accepts_errors: bool,
+                  timeout: Timeout) -> list[Any] | Pending:
+    entry = children.gather(run.store, key, calls, accepts_errors, _deadline(timeout, run),
+                            inherited_groups=run.body.get("groups"))
     if isinstance(entry, Pending):
         return entry
-    tasks = expanded(entry["tasks"])
-    places = matching.places(key, entry["calls"], calls) if "calls" in entry else None
-    if places is None and "calls" in entry:
-        warn(f"job {run.message.id}: the calls of {key!r:.100} have changed since they were "
-             "enqueued, and it returns the results of the earlier calls: get the items from a step")
-    signatures = {name: task.signature for name, task in run.known.items()} | {
-        call.task: call.signature for call in calls}
+
+    task_names = expanded(entry["tasks"])
+    positions = None
+    if "calls" in entry:        # a worker of 0.1.0 stores no digests of the calls
+        positions = matching.result_positions(key, entry["calls"], calls)
+        if positions is None:
+            warn(f"job {run.message.id}: the calls of {key!r:.100} have changed since they were "
+                 "enqueued, and it returns the results of the earlier calls: get the items from a "
+                 "step")
+    if not positions:
+        positions = range(len(task_names))
+
+    signatures: dict[str, Signature | None] = {
+        name: task.signature for name, task in run.app_tasks.items()}
+    for call in calls:          # a child may belong to another app
+        signatures[call.task] = call.signature
     results = []
-    for place in places or range(len(tasks)):
-        task, text = tasks[place], entry.get("texts", {}).get(str(place))
-        data = scalars.loads(text) if text else entry["results"][place]
-        if failure := entry["failed"].get(str(place)):
-            results.append(JobError(f"{task} failed: {failure[1] or failure[0]}", *failure))
-        elif signature := signatures.get(task):
-            results.append(signature.decode_result(data))
-        else:
-            results.append(values.decode(data, Any, f"the result of {task}"))
+    for position in positions:
+        task_name = task_names[position]
+        results.append(_child_result(entry, position, task_name, signatures.get(task_name)))
     return results
+
+
+def _child_result(entry: children.Entry, position: int, task_name: str,
+                  signature: Signature | None) -> Any:
+    """Return one child's result from a finished gather's entry, or a JobError if it has failed."""
+    failure = entry["failed"].get(str(position))
+    if failure:
+        state, reason = failure
+        return JobError(f"{task_name} failed: {reason or state}", state, reason)
+
+    data = entry["results"][position]
+    exact_text = entry.get("texts", {}).get(str(position))
+    if exact_text:
+        data = scalars.loads(exact_text)
+    if signature:
+        return signature.decode_result(data)
+    return values.decode(data, Any, f"the result of {task_name}")

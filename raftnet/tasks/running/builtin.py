@@ -1,4 +1,9 @@
-"""The tasks that every app has: calling an `on_failure` function, and the timer of held calls."""
+"""The runs of tasks that an app does not declare.
+
+Every app has two built-in tasks. The *notice* calls the `on_failure` function of a job that has
+become a dead letter (client/workers/failures.py). The *timer* promotes held calls on an older
+cluster (delivery/oncommit.py). Any other undeclared task is left to a worker with other code.
+"""
 
 import contextlib
 from collections.abc import Mapping
@@ -11,21 +16,23 @@ from raftnet.client.workers.failures import NOTICE
 from raftnet.client.workers.interrupting import interruptibly
 from raftnet.tasks.calls import checked_fields
 from raftnet.tasks.delivery.oncommit import TIMER, promote_committed
+from raftnet.tasks.running.definition import Definition, Owner, is_async
 from raftnet.tasks.running.retrying import unknown_task_error
-from raftnet.tasks.running.run import Definition, Owner, Run, is_async
+from raftnet.tasks.running.run import Run
 from raftnet.tasks.serialization.signatures import UNTYPED
 
 NAMES = (NOTICE, TIMER)
-_UNKNOWN = Definition(lambda: None, UNTYPED, False)
-_STARTS_MAX = 2
-_ABORTED = (CRASH.encode(), ending_of(Cause.TIME_LIMIT).reason.encode())
+_NEVER_CALLED = Definition(lambda: None, UNTYPED, is_async=False)
+_ABORTS_MAX = 2     # crashes or time limits of an on_failure function, before it is given up
+# A message's history has only the reason of each attempt. These start the reasons of an abort.
+_ABORT_REASONS = (CRASH.encode(), ending_of(Cause.TIME_LIMIT).reason.encode())
 
 
 def run_of(message: LeasedMessage, body: dict[str, Any], app: Owner,
-           known: Mapping[str, Definition]) -> Run:
+           app_tasks: Mapping[str, Definition]) -> Run:
     """Return the run of a message whose task the app does not declare."""
     if body["task"] == NOTICE:
-        return _FailureRun(message, body, app, known)
+        return _FailureRun(message, body, app, app_tasks)
     if body["task"] == TIMER:
         return _TimerRun(message, body, app)
     return unable_run(message, body, app, unknown_task_error(f"{body['task']!r:.100}"))
@@ -33,15 +40,17 @@ def run_of(message: LeasedMessage, body: dict[str, Any], app: Owner,
 
 def unable_run(message: LeasedMessage, body: dict[str, Any], app: Owner, error: Exception) -> Run:
     """Return a run that fails with this error, and leaves the job to a worker with other code."""
-    return Run(_UNKNOWN, message, body, app, {}, error)
+    return Run(_NEVER_CALLED, message, body, app, {}, fault=error)
 
 
 class _TimerRun(Run):
+    """Promotes the held messages whose ids are its arguments. The app's hooks do not run."""
+
     def __init__(self, message: LeasedMessage, body: dict[str, Any], app: Owner) -> None:
         def promote(*ids: int) -> None:
             promote_committed(message.client, message.queue, list(ids))
 
-        super().__init__(Definition(promote, UNTYPED, False), message, body, app, {})
+        super().__init__(Definition(promote, UNTYPED, is_async=False), message, body, app, {})
         self._hooks = None
 
 
@@ -50,32 +59,41 @@ class _FailureRun(Run):
     dead letter itself, because a redrive would then report the failure of a job that succeeds."""
 
     def __init__(self, message: LeasedMessage, body: dict[str, Any], app: Owner,
-                 known: Mapping[str, Definition]) -> None:
-        failed = checked_fields(body.get("job"))
+                 app_tasks: Mapping[str, Definition]) -> None:
+        failed_body = checked_fields(body.get("job"))
         if list(map(type, body["args"])) != [int, int, str]:
             raise Reject(f"the args of {NOTICE} must be an id, an attempt and a reason")
-        if (task := known.get(failed["task"])) is None or task.on_failure is None:
-            raise LookupError(f"this worker has no on_failure for {failed['task']!r:.100}")
-        id, attempt, self._reason = body["args"]
-        super().__init__(Definition(task.on_failure, task.signature, is_async(task.on_failure)),
-                         message, failed, app, known)
-        self._identity, self._hooks = (id, attempt), None
-        self._parent = None
-        self._has_conditions = message.deliveries > _STARTS_MAX
+        failed_task = app_tasks.get(failed_body["task"])
+        if failed_task is None or failed_task.on_failure is None:
+            raise LookupError(f"this worker has no on_failure for {failed_body['task']!r:.100}")
+
+        function = failed_task.on_failure
+        definition = Definition(function, failed_task.signature, is_async(function))
+        super().__init__(definition, message, failed_body, app, app_tasks)
+        self._job_id, self._attempt, self._reason = body["args"]
+        self._hooks = None
+        self._marker = None     # the failed job may be a child, but this notice is not
+        self._may_be_skipped = message.deliveries > _ABORTS_MAX
 
     def _call_function(self) -> Any:
         return interruptibly(self.task.function, self.job, self._reason)
 
-    def _check_conditions(self) -> None:
+    def _settle_if_skipped(self) -> None:
+        """Drop the notice if its function keeps crashing the worker or exceeding the time limit."""
         message = self.message
-        for found in message.client.queue(message.queue).inspect(1, id=message.id)[1]:
-            if sum(event.text.startswith(_ABORTED) for event in found.history) >= _STARTS_MAX:
+        _, listing = message.client.queue(message.queue).inspect(1, id=message.id)
+        for listed in listing:
+            aborts = sum(event.text.startswith(_ABORT_REASONS) for event in listed.history)
+            if aborts >= _ABORTS_MAX:
                 message.ack()
-                warn(f"on_failure of job {self.job.id} is given up after {_STARTS_MAX} crashes or "
+                warn(f"on_failure of job {self.job.id} is given up after {_ABORTS_MAX} crashes or "
                      "time limits")
 
     def _fail(self, error: BaseException) -> None:
-        if not (self.control.forced or self.message.settled
-                or self.control.ending(self.message, error).verb == "release"):
-            with contextlib.suppress(RaftnetError):
-                self.message.ack()
+        """Acknowledge the notice, so that a function that has raised is not called again."""
+        if self.control.forced or self.message.settled:
+            return
+        if self.control.ending(self.message, error).verb == "release":  # the nodes' memory is full
+            return
+        with contextlib.suppress(RaftnetError):
+            self.message.ack()

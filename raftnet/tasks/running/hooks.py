@@ -2,7 +2,7 @@
 
 import contextlib
 import inspect
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from typing import Any
 
@@ -12,18 +12,24 @@ Hook = Callable[[RunningJob], AbstractContextManager[Any] | AbstractAsyncContext
 
 
 class Hooks:
-    """`fault` returns the error of unfitting arguments or results, if there is one. No hook can
-    suppress or replace it, because that would lose or repeat the job."""
+    """The hooks of one run.
 
-    def __init__(self, hooks: Sequence[Hook], fault: Callable[[], Exception | None]) -> None:
-        self._hooks, self._fault = hooks, fault
-        self.postponed: list[Any] = []      # async managers, for a coroutine of a plain task
+    `get_fault` returns the run's *fault*, if it has one: the error of arguments or a result that do
+    not fit. No hook can suppress or replace a fault, because that would lose or repeat the job."""
+
+    def __init__(self, hooks: Sequence[Hook], get_fault: Callable[[], Exception | None]) -> None:
+        self._hooks = hooks
+        self._get_fault = get_fault
+        # Async context managers cannot be entered around a plain function. They wait here, in case
+        # that function returns a coroutine.
+        self.postponed: list[Any] = []
 
     @contextlib.contextmanager
     def around_plain(self, job: RunningJob, warn: Callable[[str], None]) -> Iterator[None]:
+        """Enter the plain hooks, and postpone the async ones."""
         with contextlib.ExitStack() as stack:
-            stack.push(self._keep_fault)
-            for manager in self._managers(job):
+            stack.push(self._restore_fault)
+            for manager in self._call_hooks(job):
                 if hasattr(manager, "__enter__"):
                     stack.enter_context(manager)
                 else:
@@ -35,10 +41,11 @@ class Hooks:
 
     @contextlib.asynccontextmanager
     async def around_async(self, job: RunningJob) -> AsyncIterator[None]:
-        """Enter all hooks, or only the postponed ones inside `around_plain`."""
-        managers, self.postponed = self.postponed or self._managers(job), []
+        """Enter all hooks. Inside `around_plain`, enter only the postponed ones."""
+        managers: Iterable[Any] = self.postponed or self._call_hooks(job)
+        self.postponed = []
         async with contextlib.AsyncExitStack() as stack:
-            stack.push(self._keep_fault)
+            stack.push(self._restore_fault)
             for manager in managers:
                 if hasattr(manager, "__enter__"):
                     stack.enter_context(manager)
@@ -46,16 +53,22 @@ class Hooks:
                     await stack.enter_async_context(manager)
             yield
 
-    def _managers(self, job: RunningJob) -> Iterator[Any]:
+    def _call_hooks(self, job: RunningJob) -> Iterator[Any]:
+        """Yield the context manager of each hook. Raises TypeError if a hook returns none."""
         for hook in self._hooks:
-            if inspect.iscoroutine(found := hook(job)):
-                found.close()
-            if not (hasattr(found, "__enter__") or hasattr(found, "__aenter__")):
+            manager = hook(job)
+            if inspect.iscoroutine(manager):
+                manager.close()     # avoids the warning that it was never awaited
+            if not (hasattr(manager, "__enter__") or hasattr(manager, "__aenter__")):
                 raise TypeError(f"the hook {getattr(hook, '__name__', hook)!s:.100} must return a "
                                 "context manager: use contextlib.contextmanager, or its async form")
-            yield found
+            yield manager
 
-    def _keep_fault(self, _: object, error: BaseException | None, __: object) -> None:
-        fault = self._fault()
-        if fault is not None and fault is not error and isinstance(error, Exception | None):
+    def _restore_fault(self, _type: object, error: BaseException | None, _trace: object) -> None:
+        """The outermost exit function. Raises the fault if a hook has suppressed it, or has
+        replaced it with an ordinary exception."""
+        fault = self._get_fault()
+        if fault is None or fault is error:
+            return
+        if error is None or isinstance(error, Exception):
             raise fault

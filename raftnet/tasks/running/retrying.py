@@ -1,9 +1,12 @@
-"""The two cases in which a worker applies the queue's retry settings itself.
+"""The two exceptions to the usual count of attempts.
 
-The nodes count every failed delivery. But a job that a worker cannot start must use no attempt, and
-a workflow's count starts again with each stored step.
+The nodes count every failed delivery, and client/workers/attempts.py decides from that count
+whether a job is retried. But a job that a worker cannot start must use no attempt, and a workflow's
+count starts again with each stored step. In these cases, the worker applies the queue's retry
+settings itself.
 """
 
+import contextlib
 import time
 
 from raftnet.client import LeasedMessage, RaftnetError
@@ -11,11 +14,14 @@ from raftnet.client.calls.retrying import may_heal
 from raftnet.client.values.endings import FULL_DELAY_S, Ending, ending_after
 from raftnet.client.values.settings import Settings
 from raftnet.client.values.unstarted import Unstarted
-from raftnet.tasks.workflows.checkpoints import DAY_S
+from raftnet.tasks.workflows.checkpoints import DAY_S, FORGIVEN, Checkpoints, Leaving
 from raftnet.wire.reservedkeys import JobKeys
 
 _DOUBLINGS_MAX = 63
 _UNKNOWN_TASK_MARK = "raftnet_unknown_task"
+
+
+# --- a job that this worker cannot start
 
 
 def unknown_task_error(quoted_name: str) -> LookupError:
@@ -27,24 +33,27 @@ def unknown_task_error(quoted_name: str) -> LookupError:
 
 
 def is_unknown_task(error: BaseException) -> bool:
+    """Return whether the error comes from `unknown_task_error`."""
     return type(error) is LookupError and hasattr(error, _UNKNOWN_TASK_MARK)
 
 
 def ending_without_start(message: LeasedMessage, error: BaseException) -> Ending | None:
     """Return how to settle a job that this worker cannot start, but another one may. It is released
     with the queue's backoff, up to the delivery limit. None means that the usual rules apply."""
-    failure = ending_after(error, with_place=True)
-    if failure.verb != "nack":
+    usual_ending = ending_after(error, with_place=True)
+    if usual_ending.verb != "nack":
         return None
     try:
-        return _count_unstarted(message, failure.reason)
-    except RaftnetError as problem:
-        if may_heal(problem):
-            return Ending("release", FULL_DELAY_S, failure.reason)
-        return None     # without a count, the job would never end
+        return _count_unstarted(message, usual_ending.reason)
+    except RaftnetError as request_error:
+        if may_heal(request_error):
+            return Ending("release", FULL_DELAY_S, usual_ending.reason)
+        return None     # without a count, the job would be released for ever
 
 
 def _count_unstarted(message: LeasedMessage, reason: str) -> Ending:
+    """Count this delivery in the job's key `unstarted`, because the nodes count no release. Returns
+    a release with the queue's backoff, or a reject at the queue's delivery limit."""
     client = message.client
     key = JobKeys(message.queue, message.id).unstarted
     deliveries = Unstarted.of(client.kv_get(key)).deliveries + 1
@@ -58,12 +67,35 @@ def _count_unstarted(message: LeasedMessage, reason: str) -> Ending:
     return Ending("release", delay_s, reason)
 
 
-def queue_backoff_s(message: LeasedMessage, failures: int) -> float | None:
-    """Return the queue's delay after so many failures, or None if it cannot be read."""
+# --- a workflow that has made progress
+
+
+def forgive_this_attempt(store: Checkpoints) -> None:
+    """Let the current attempt count neither towards the task's retries nor towards its backoff."""
+    store.note({FORGIVEN: store.entries.get(FORGIVEN, 0) + 1})
+
+
+def forgive_earlier_attempts(store: Checkpoints) -> None:
+    """Tell the job's Control to count retries and backoff from the last stored step."""
+    control = store.control
+    deliveries = store.message.deliveries
+    retries = control.policy.retries or 0
+    # Most tasks have no steps, so read the entries only if they could save the job.
+    is_out_of_retries = 0 < retries < deliveries
+    if store.is_read or is_out_of_retries:
+        with contextlib.suppress(Leaving):
+            control.forgiven = store.entries.get(FORGIVEN, 0)
+    if control.forgiven and control.policy.backoff_s is None:
+        control.queue_backoff_s = _queue_backoff_s(store.message, deliveries - control.forgiven)
+
+
+def _queue_backoff_s(message: LeasedMessage, failures: int) -> float | None:
+    """Return the queue's delay after this many failures, or None if it cannot be read."""
     try:
-        return _backoff_s(message.client.queue(message.queue).describe().settings, failures)
+        settings = message.client.queue(message.queue).describe().settings
     except RaftnetError:
         return None
+    return _backoff_s(settings, failures)
 
 
 def _backoff_s(settings: Settings, failures: int) -> float:

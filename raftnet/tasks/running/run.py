@@ -1,7 +1,8 @@
 """Run: one delivery of a task's message. It calls the function, and ends the job.
 
-A job without steps or follow-ups leaves its message to the pool, which acknowledges many at once.
-Any other job settles its message itself, in one transaction with all that depends on it.
+To *settle* a message is to acknowledge, nack, release or reject it. A job without steps or
+follow-ups leaves that to the pool, which acknowledges many messages at once. Any other job settles
+its message itself, in one transaction with everything that depends on it.
 
 Producers import this module too, so asyncio, which is slow to load, is imported where it is used.
 """
@@ -9,19 +10,11 @@ Producers import this module too, so asyncio, which is slow to load, is imported
 import contextlib
 import contextvars
 import functools
-import inspect
 import sys
 import threading
-from collections.abc import (
-    Awaitable,
-    Callable,
-    Coroutine,
-    Iterator,
-    Mapping,
-)
-from dataclasses import dataclass
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping
 from types import CoroutineType
-from typing import TYPE_CHECKING, Any, ClassVar, NoReturn, Protocol
+from typing import TYPE_CHECKING, Any, ClassVar, NoReturn
 
 from raftnet.client import (
     Cancelled,
@@ -31,36 +24,23 @@ from raftnet.client import (
     Reject,
     Retry,
 )
-from raftnet.client.values.endings import CANCELLED
+from raftnet.client.values.endings import CANCELLED, Ending
 from raftnet.client.values.receipts import settle
 from raftnet.client.values.results import as_json
 from raftnet.client.workers import failures
-from raftnet.client.workers.attempts import (
-    DEFAULT_POLICY,
-    Cause,
-    Policy,
-    ending_of,
-    is_clean_exit,
-)
+from raftnet.client.workers.attempts import Cause, ending_of, is_clean_exit
 from raftnet.client.workers.interrupting import interruptibly
 from raftnet.client.workers.reporting import Report
 from raftnet.tasks import headers
 from raftnet.tasks.calls import Operation, merged
-from raftnet.tasks.connection import Connection
 from raftnet.tasks.delivery import oncommit, skipmissed, uncommitted, unique
-from raftnet.tasks.headers import Source
 from raftnet.tasks.running import retrying, surroundings
-from raftnet.tasks.running.hooks import Hook, Hooks
+from raftnet.tasks.running.definition import Definition, Owner
+from raftnet.tasks.running.hooks import Hooks
 from raftnet.tasks.runningjob import RunningJob
 from raftnet.tasks.serialization import notes, wrappers
-from raftnet.tasks.serialization.signatures import Signature
 from raftnet.tasks.workflows import children, settling
-from raftnet.tasks.workflows.checkpoints import (
-    FORGIVEN,
-    Checkpoints,
-    Leaving,
-    TaskError,
-)
+from raftnet.tasks.workflows.checkpoints import Checkpoints, Leaving, TaskError
 from raftnet.tasks.workflows.events import Inbox
 from raftnet.tasks.workflows.expiry import can_expire
 from raftnet.tasks.workflows.runstate import Pending, Progress, enclosing
@@ -71,82 +51,85 @@ if TYPE_CHECKING:
     from raftnet.tasks.integrations.commits import Commits
     from raftnet.tasks.workflows.aio.loops import Loops
 
+# The prefix of the entry that marks a step whose database transaction has yet to commit.
+UNCOMMITTED = "uncommitted "
+_NO_CONTEXT = contextlib.nullcontext()
+_NOT_ENCODED = object()
 
-@dataclass(frozen=True)
-class Definition:
-    """A task's function and its options for workers."""
-
-    function: Callable[..., Any]
-    signature: Signature
-    is_async: bool
-    policy: Policy = DEFAULT_POLICY
-    on_failure: Callable[[RunningJob, str], object] | None = None
+# The run whose task is executing the current code.
+active: contextvars.ContextVar["Run | None"] = contextvars.ContextVar("raftnet task", default=None)
 
 
 class _Shutdown(Retry):
     """A workflow leaves its stopping pool. That uses one of `attempts`, but none of `retries`."""
 
 
-class Owner(Protocol):
-    """An App, as far as its runs need it."""
-
-    around: list[Hook]
-    headers: Source | None
-
-    @property
-    def connection(self) -> Connection: ...
-
-
-UNCOMMITTED = "uncommitted "       # the prefix of an entry; see commits.py
-_NOTHING = contextlib.nullcontext()
-_NOT_ENCODED = object()
-active: contextvars.ContextVar["Run | None"] = contextvars.ContextVar("raftnet task", default=None)
-
-
 class Run:
-    """One run of a job. With a `fault`, it fails with that instead of calling the function.
+    """One run of a job: `call` or `call_async` runs it.
 
-    `follow_ups` are the enqueues of `then`, and `with_ack` any other operations for the transaction
-    that acknowledges the message."""
+    `body` is the parsed message, and `app_tasks` has the app's tasks by name. With a `fault`, the
+    run fails with that error instead of calling the function."""
 
     in_process: ClassVar[set["Run"]] = set()        # the runs that have not ended
 
     def __init__(self, task: Definition, message: LeasedMessage, body: dict[str, Any],
-                 app: Owner, known: Mapping[str, Definition],
+                 app: Owner, app_tasks: Mapping[str, Definition],
                  fault: Exception | None = None) -> None:
-        self.task, self.message, self.body, self.app = task, message, body, app
-        self.connection = connection = app.connection
-        self.known = known      # the app's tasks, by name
-        self.store = Checkpoints(message, connection.now)
-        self.progress, self.inbox = Progress(self.store), Inbox(self.store)
-        self._loops: list[Loops] = []
-        self._thread: int | None = None
-        self.follow_ups: list[Operation] = []
-        self.with_ack: list[Operation] = []
-        self.reported = b""     # the newest value of `report`
+        self.task = task
+        self.message = message
+        self.body = body
+        self.app = app
+        self.app_tasks = app_tasks
+        self.connection = app.connection
+        self._job_id = message.id
+        self._attempt = message.deliveries
+
+        self.store = Checkpoints(message, self.connection.now)
+        self.progress = Progress(self.store)
+        self.inbox = Inbox(self.store)
         self.control = self.store.control
         self.control.policy = task.policy
-        self._hooks = Hooks(app.around, lambda: self._fault) if app.around else None
-        self._commits: Commits | None = None
-        self._parent = body["parent"] if isinstance(body.get("parent"), str) else None
-        self._has_conditions = (bool(self._parent) or unique.FIELD in body
-                                or skipmissed.FIELD in body)
-        self._fault: Exception | None = fault
+        self._loops: list[Loops] = []           # see `loops`
+        self._thread: int | None = None         # in which a plain task is called
+        self._commits: Commits | None = None    # only with Django
+        self._can_expire: bool | None = None    # read only at a shutdown
+        self._hooks = None
+        if app.around:
+            self._hooks = Hooks(app.around, lambda: self._fault)
+
+        # For the transaction that acknowledges the message:
+        self.follow_ups: list[Operation] = []   # the enqueues of `then`
+        self.with_ack: list[Operation] = []     # any other operations
+        self.reported = b""                     # the newest value of `report`
         self._result = _NOT_ENCODED
-        self._can_expire: bool | None = None        # read only at a shutdown
-        self._identity = message.id, message.deliveries
+
+        # The children of a gather, and held calls, name a marker key in their field `parent`.
+        self._marker: str | None = None
+        if isinstance(body.get("parent"), str):
+            self._marker = body["parent"]
+        self._may_be_skipped = (bool(self._marker) or unique.FIELD in body
+                                or skipmissed.FIELD in body)
+
+        # A fault is raised later, inside the hooks, so that they see it.
+        self._fault: Exception | None = fault
         try:
+            note = None
+            if notes.FIELD in body:
+                note = notes.unpack(body[notes.FIELD])
             self._args, self._kwargs = task.signature.decode_arguments(
-                body["args"], body["kwargs"],
-                notes.unpack(body[notes.FIELD]) if notes.FIELD in body else None)
-        except Exception as error:  # noqa: BLE001  # raised inside the hooks
-            self._args, self._kwargs, self._fault = body["args"], body["kwargs"], fault or error
+                body["args"], body["kwargs"], note)
+        except Exception as error:  # noqa: BLE001  # it becomes the fault
+            self._args = body["args"]
+            self._kwargs = body["kwargs"]
+            self._fault = fault or error
         self.is_unable = self._fault is not None        # this worker cannot start the task
         self.is_preparing = False       # while true, an exception is not the task's fault
 
     @property
     def loops(self) -> "Loops":
-        if not self._loops:     # a list, so that threads that get here together use the same one
+        """The schedulers of the run's async steps and waits, created on first use."""
+        # Several threads may append at once. They all get the first item, without a lock.
+        if not self._loops:
             from raftnet.tasks.workflows.aio.loops import Loops
             self._loops.append(Loops(self.progress, self.inbox, self.connection, self._thread))
         return self._loops[0]
@@ -157,89 +140,41 @@ class Run:
 
     @property
     def job(self) -> RunningJob:
-        id, attempt = self._identity
-        job = RunningJob(self.body["task"], id, self.message.queue, attempt,
+        """The job as `current()` and the hooks see it."""
+        job = RunningJob(self.body["task"], self._job_id, self.message.queue, self._attempt,
                          skipmissed.tick_of(self.body))
-        return job._detailed(self.message, self._args, self._kwargs, self.headers)
+        return job._with_details(self.message, self._args, self._kwargs, self.headers)
 
     def warn_once(self, text: str) -> None:
         """Log a warning about the task's code, once in each worker process."""
         self.connection.warn_once(f"task {self.body['task']}: {text}")
 
-    def watching_commits(self, entry: str) -> contextlib.AbstractContextManager[Any]:
-        """Return the context of a step. Its value is true if the step needs a later commit."""
-        if self._commits is None and "django.db" in sys.modules:
-            from raftnet.tasks.integrations.commits import Commits
-            self._commits = Commits(self.store)
-        return _NOTHING if self._commits is None else self._commits.watching(entry)
-
-    def fail_uncommitted(self, entry: str) -> NoReturn:
-        """Reject the job, because a stored step's writes may be lost."""
-        self.store.fail(TaskError(
-            f"the step {entry.removeprefix(UNCOMMITTED)!r:.60} is stored, but its database "
-            "transaction was rolled back or never reported a commit: move transaction.atomic into "
-            "the step, and rename the step to run it again"))
-
-    @property
-    def needs_expiry(self) -> bool:
-        """Whether to call `read_expiry` before `before_step`."""
-        return self._can_expire is None and Cause.SHUTDOWN in self.control.causes
-
-    def read_expiry(self) -> None:
-        self._can_expire = can_expire(self.store)
-
-    def before_step(self, is_async: bool = False) -> None:
-        """Leave instead of starting a step, if the job is cancelled or the pool is stopping. A step
-        that cleans up after an exception still runs."""
-        causes = self.control.causes
-        if not causes or sys.exception() is not None:
-            return
-        if Cause.CANCELLED in causes:
-            if not is_async and (error := self.control.take()):
-                self.control.was_interrupted = True
-                raise error
-        elif Cause.SHUTDOWN in causes and not (
-                enclosing.get() or self._commits and self._commits.are_open):
-            self._leave_for_shutdown()
-
-    def _leave_for_shutdown(self) -> None:
-        """Leave the rest to another pool. A job that might not run again uses the grace time."""
-        if self._can_expire is not False:
-            return
-        attempts = self.task.policy.attempts
-        if attempts is None:
-            self.progress.waits["shutdown"] = Pending(self.store.now())
-            raise Leaving
-        if self.message.deliveries < attempts:
-            self.store.fail(_Shutdown(0, ending_of(Cause.SHUTDOWN).reason))
-
-    def _check_attempts(self) -> None:
-        """Reject a job whose last attempt nobody could report."""
-        used = self.message.deliveries - 1
-        if (ending := ending_of(Cause.LOST, None, self.task.policy, used)).verb == "reject":
-            raise Reject(ending.reason)
+    # --- calling the function
 
     def call(self, event_loop: Callable[[], "AbstractEventLoop"] | None = None) -> object:
         """Run a plain task. Returns the result if the pool has to acknowledge the message."""
-        if self._has_conditions and self._is_skipped():
+        if self._may_be_skipped and self._skip_if_needed():
             return None
-        value, hooks, token = None, self._hooks, active.set(self)
+        token = active.set(self)
         self.in_process.add(self)
         self._thread = threading.get_ident()
         try:
-            with self._integrated():
+            with self._integrations():
                 if self.message.deliveries > 1:
                     self._check_attempts()
-                with hooks.around_plain(self.job, self.warn_once) if hooks else _NOTHING:
-                    try:
+                hooks: contextlib.AbstractContextManager[None] = _NO_CONTEXT
+                if self._hooks:
+                    hooks = self._hooks.around_plain(self.job, self.warn_once)
+                with hooks:
+                    value = None
+                    try:        # for speed, this is `_catching_leaving` without a context manager
                         value = self._call_function()
                         if type(value) is CoroutineType:    # a decorator hides an async function
-                            value = self.connection.run_loop(functools.partial(
-                                _complete, self.supervise(value), event_loop and event_loop()))
+                            value = self._run_coroutine(value, event_loop)
                     except BaseException as error:  # noqa: BLE001  # raised unless it is Leaving
                         self._raise_unless_leaving(error)
                     self._check_outcome(value)
-                return self._end(value)
+                return self._finish(value)
         except BaseException as error:
             self._fail(error)
             raise
@@ -249,27 +184,33 @@ class Run:
             active.reset(token)
 
     async def call_async(self) -> object:
-        """Run an async task in the same way. Requests are sent from threads."""
+        """Run an async task in the same way. Blocking requests are sent from threads."""
         import asyncio
-        if self._has_conditions and await asyncio.to_thread(self._is_skipped):
+        if self._may_be_skipped and await asyncio.to_thread(self._skip_if_needed):
             return None
-        value, hooks, token = None, self._hooks, active.set(self)
+        token = active.set(self)
         self.in_process.add(self)
         try:
-            with self._integrated():
+            with self._integrations():
                 if "django.db" in sys.modules and len(self.in_process) == 1:
                     await surroundings.before_async_job(self.connection.is_testing)
                 if self.message.deliveries > 1:
                     self._check_attempts()
-                async with hooks.around_async(self.job) if hooks else _NOTHING:
-                    with self._stopping():
+                hooks: contextlib.AbstractAsyncContextManager[None] = _NO_CONTEXT
+                if self._hooks:
+                    hooks = self._hooks.around_async(self.job)
+                value = None
+                async with hooks:
+                    with self._catching_leaving():
                         value = await self.loops.supervise(self._call_function())
                     self._check_outcome(value)
-                return (self._end(value) if self._is_plain
-                        else await asyncio.to_thread(self._end, value))
+                if self._pool_acknowledges:     # so `_finish` sends no request
+                    return self._finish(value)
+                return await asyncio.to_thread(self._finish, value)
         except BaseException as error:
             if self.control.forced and not self.store.is_used:
-                self._fail(error)       # it sends nothing, and thousands may be stopped at once
+                # This sends no request. Thousands of jobs may be stopped at once, so use no thread.
+                self._fail(error)
             elif not isinstance(error, GeneratorExit):
                 await asyncio.to_thread(self._fail, error)
             raise
@@ -277,125 +218,227 @@ class Run:
             self.in_process.discard(self)
             active.reset(token)
 
+    def _skip_if_needed(self) -> bool:
+        """Settle the message if its task must not run now, and return whether it is settled."""
+        with self._catching_leaving():
+            self._settle_if_skipped()
+        self.control.has_run = not self.message.settled
+        return self.message.settled
+
+    def _settle_if_skipped(self) -> None:
+        """Apply the rules of held calls, children, unique calls and schedules."""
+        held_marker = oncommit.marker_of(self.body)
+        if held_marker:
+            self._marker = None         # the job is not the child of a gather
+            uncommitted.settle_if_held(self.store, held_marker)
+        elif self._marker and children.is_orphan(self.store, self._marker):
+            children.drop(self.store)
+        elif unique.FIELD in self.body:
+            unique.forget(self.message, self.body[unique.FIELD])
+        elif skipmissed.FIELD in self.body:
+            tick = skipmissed.tick_of(self.body)
+            if tick:
+                skipmissed.skip_if_outdated(self.store, str(self.body[skipmissed.FIELD]), tick)
+
+    def _integrations(self) -> contextlib.AbstractContextManager[Any]:
+        """Enter the contexts of tracing, Sentry and Django, as far as the program uses them."""
+        if not surroundings.are_needed(self.body):
+            return _NO_CONTEXT
+        return surroundings.enter(self.job, self.message, self.body, self.connection.is_testing)
+
+    def _check_attempts(self) -> None:
+        """Raise Reject if the job has no attempt left. That happens if its last attempt lost the
+        lease, so that nobody could make it a dead letter."""
+        attempts_used = self.message.deliveries - 1
+        ending = ending_of(Cause.LOST, policy=self.task.policy, attempt=attempts_used)
+        if ending.verb == "reject":
+            raise Reject(ending.reason)
+
     def _call_function(self) -> Any:
         if self._fault is not None:
             raise self._fault
         return interruptibly(self.task.function, *self._args, **self._kwargs)
+
+    def _run_coroutine(self, coroutine: Awaitable[Any],
+                       event_loop: Callable[[], "AbstractEventLoop"] | None) -> object:
+        """Run the coroutine that a plain task has returned, and return its result."""
+        loop = None
+        if event_loop is not None:
+            loop = event_loop()
+        return self.connection.run_loop(
+            functools.partial(_run_on_loop, self.supervise(coroutine), loop))
 
     async def supervise(self, coroutine: Awaitable[Any]) -> Any:
         """Await the coroutine of a task that was called as a plain one, inside the async hooks."""
         if not (self._hooks and self._hooks.postponed):
             return await self.loops.supervise(coroutine)
         async with self._hooks.around_async(self.job):
-            with self._stopping():
+            with self._catching_leaving():
                 value = await self.loops.supervise(coroutine)
                 self._check_outcome(value)
                 return value
-        if self.progress.waits:
+        if self.progress.waits:     # the hooks must not see Leaving, but the caller must
             raise Leaving
 
-    @property
-    def _is_plain(self) -> bool:
-        return not (self.store.is_used or self.follow_ups or self.with_ack
-                    or self._parent and not self.control.pool_wakes_parents)
-
-    def _is_skipped(self) -> bool:
-        with self._stopping():
-            self._check_conditions()
-        self.control.has_run = not self.message.settled
-        return self.message.settled
-
-    def _check_conditions(self) -> None:
-        """Settle the message if its task must not run now."""
-        if marker := oncommit.marker_of(self.body):
-            self._parent = None
-            uncommitted.settle_if_held(self.store, marker)
-        elif self._parent and children.is_orphan(self.store, self._parent):
-            children.drop(self.store)
-        elif unique.FIELD in self.body:
-            unique.forget(self.message, self.body[unique.FIELD])
-        elif skipmissed.FIELD in self.body and (tick := self.job.tick):
-            skipmissed.skip_if_outdated(self.store, str(self.body[skipmissed.FIELD]), tick)
-
-    def _integrated(self) -> contextlib.AbstractContextManager[Any]:
-        return surroundings.integrated(self.job, self.message, self.body, self.connection.is_testing
-                                       ) if surroundings.are_needed(self.body) else _NOTHING
-
-    def _check_outcome(self, value: object) -> None:
-        """Raise what fails a job although its function has returned, while its hooks can see it."""
-        self._raise_failure()
-        if self._hooks and self.message.is_job and not self.progress.waits:
-            try:
-                self._result = self._encoded(value)
-            except TaskError as error:
-                self._fault = error
-                raise
-
     @contextlib.contextmanager
-    def _stopping(self) -> Iterator[None]:
-        """Catch Leaving, and raise the error of a failed checkpoint. For speed, `call` has the same
-        code inline."""
+    def _catching_leaving(self) -> Iterator[None]:
+        """Catch Leaving. If a failed checkpoint has caused it, raise that error instead."""
         try:
             yield
         except BaseException as error:  # noqa: BLE001  # raised again unless it is Leaving
             self._raise_unless_leaving(error)
-        self._raise_failure()
+        self._raise_checkpoint_failure()
 
     def _raise_unless_leaving(self, error: BaseException) -> None:
-        if isinstance(error, SystemExit) and (
-                self.store.is_used or self.follow_ups or self.with_ack):
-            # The pool would acknowledge the message without them.
+        """Raise the error again, unless it only leaves for a wait or after a failed checkpoint."""
+        has_own_transaction = self.store.is_used or self.follow_ups or self.with_ack
+        if isinstance(error, SystemExit) and has_own_transaction:
+            # The pool would acknowledge the message without that transaction.
             raise RuntimeError("a task with steps or follow-ups called sys.exit(): return instead"
                                ) from error
         if self.progress.waits or self.store.failure:
-            import asyncio
-            from concurrent import futures
-            # Leaving may cancel branches. If a TaskGroup raises it together with a failure, the
-            # task's handlers have not seen that failure, so it is left to the next run.
-            if isinstance(error, Leaving | asyncio.CancelledError | futures.CancelledError):
-                return
-            if isinstance(error, BaseExceptionGroup) and error.subgroup(Leaving):
+            if _comes_from_leaving(error):
                 return
         elif isinstance(error, Leaving):
             raise RuntimeError("the task has awaited a step or wait of a run that has ended: do "
                                "not share their asyncio tasks between jobs") from error
         raise error
 
-    def _raise_failure(self) -> None:
+    def _raise_checkpoint_failure(self) -> None:
         """Raise the error of a failed checkpoint, even if the task or a hook has caught it."""
         if self.store.failure is not None:
             raise self.store.failure
 
-    def _end(self, value: object) -> object:
-        self._raise_failure()
+    def _check_outcome(self, value: object) -> None:
+        """Raise an error that fails the job although its function has returned: a failed
+        checkpoint, or a result that cannot be stored. Call it inside the hooks, so they see it."""
+        self._raise_checkpoint_failure()
+        if self._hooks and self.message.is_job and not self.progress.waits:
+            try:
+                self._result = self._encode_result(value)
+            except TaskError as error:
+                self._fault = error
+                raise
+
+    # --- around a step
+
+    @property
+    def needs_expiry(self) -> bool:
+        """Whether to call `read_expiry` before `before_step`. That call is separate because it
+        sends a request, which an async task must do in a thread."""
+        return self._can_expire is None and Cause.SHUTDOWN in self.control.causes
+
+    def read_expiry(self) -> None:
+        self._can_expire = can_expire(self.store)
+
+    def before_step(self, is_async: bool = False) -> None:
+        """Leave instead of starting a step, if the job is cancelled or the pool is stopping."""
+        causes = self.control.causes
+        if not causes:
+            return
+        if sys.exception() is not None:     # the step cleans up after an exception, so let it run
+            return
+        if Cause.CANCELLED in causes:
+            if not is_async:                # an async job gets the exception from its event loop
+                self._raise_pending_exception()
+        elif Cause.SHUTDOWN in causes:
+            is_in_transaction = self._commits is not None and self._commits.are_open
+            if not (enclosing.get() or is_in_transaction):
+                self._leave_for_shutdown()
+
+    def _raise_pending_exception(self) -> None:
+        error = self.control.take()
+        if error:
+            self.control.was_interrupted = True
+            raise error
+
+    def _leave_for_shutdown(self) -> None:
+        """Leave the remaining steps to another pool. If the job might not run again, because it has
+        a ttl or no attempt left, it continues here during the grace time."""
+        if self._can_expire is None or self._can_expire:
+            return
+        attempts = self.task.policy.attempts
+        if attempts is None:        # a wait that is over at once releases the message for free
+            self.progress.waits["shutdown"] = Pending(self.store.now())
+            raise Leaving
+        if self.message.deliveries < attempts:
+            self.store.fail(_Shutdown(0, ending_of(Cause.SHUTDOWN).reason))
+
+    def watching_commits(self, key: str) -> contextlib.AbstractContextManager[Any]:
+        """Return a context for a step's function. Its value is true if the step has written to a
+        database in a transaction that is still open. `key` names the step's UNCOMMITTED entry."""
+        if self._commits is None and "django.db" in sys.modules:
+            from raftnet.tasks.integrations.commits import Commits
+            self._commits = Commits(self.store)
+        if self._commits is None:
+            return _NO_CONTEXT
+        return self._commits.watching(key)
+
+    def fail_uncommitted(self, key: str) -> NoReturn:
+        """Reject the job, because a stored step's writes may be lost."""
+        self.store.fail(TaskError(
+            f"the step {key.removeprefix(UNCOMMITTED)!r:.60} is stored, but its database "
+            "transaction was rolled back or never reported a commit: move transaction.atomic into "
+            "the step, and rename the step to run it again"))
+
+    # --- after the function has returned, or has left for a wait
+
+    @property
+    def _pool_acknowledges(self) -> bool:
+        """Whether the job needs no transaction of its own, so that the pool can acknowledge it."""
+        if self.store.is_used or self.follow_ups or self.with_ack:
+            return False
+        return not self._marker or self.control.pool_wakes_parents
+
+    def _finish(self, value: object) -> object:
+        """Suspend the job if it waits, or else complete it. Returns the encoded result if the pool
+        has to acknowledge the message."""
+        self._raise_checkpoint_failure()
         if self._commits is not None:
-            with self._stopping():
-                for entry in self._commits.finish():
-                    self.fail_uncommitted(entry)
+            with self._catching_leaving():
+                for key in self._commits.finish():
+                    self.fail_uncommitted(key)
         if self.progress.waits:
-            if Cause.CANCELLED in self.control.causes:      # short waits could outrun the pool
-                raise Cancelled
-            with self._stopping():
-                settling.suspend(self.store, self.inbox, self.progress.waits)
+            self._suspend()
             return None
-        if (result := self._result) is _NOT_ENCODED:
-            result = self._encoded(value) if self.message.is_job else None
+
+        result = None
+        if self._result is not _NOT_ENCODED:
+            result = self._result
+        elif self.message.is_job:       # only then does the cluster keep a result
+            result = self._encode_result(value)
         if self.reported:
             self.connection.report(Report(self.message, self.reported, is_final=True))
-        if self._is_plain:
-            self.control.is_child = bool(self._parent and self.message.is_job)
+        if self._pool_acknowledges:
+            self.control.is_child = bool(self._marker and self.message.is_job)
             return result
-        with self._stopping(), self.store.guarded():
-            request = children.take_request(self.message) if self._parent else []
-            stale = [] if self.reported or not self.store.is_used else [
-                {"delete": self.store.keys.progress}]       # of an earlier run
-            found = settling.succeed(self.store, self.inbox, [
-                *request, {"ack": self.message, "result": result}, *self.with_ack,
-                *merged(self.follow_ups), *stale])
-            children.wake(self.message, found[0] if request else None)
+        self._acknowledge(result)
         return None
 
-    def _encoded(self, value: object) -> object:
+    def _suspend(self) -> None:
+        # A job with short waits would otherwise be back in its queue before the pool can remove it.
+        if Cause.CANCELLED in self.control.causes:
+            raise Cancelled
+        with self._catching_leaving():
+            settling.suspend(self.store, self.inbox, self.progress.waits)
+
+    def _acknowledge(self, result: object) -> None:
+        """Acknowledge the message in one transaction with the follow-ups. Then wake the parent."""
+        with self._catching_leaving(), self.store.guarded():
+            operations: list[Operation] = []
+            if self._marker:
+                operations += children.take_wake_request(self.message)
+            operations.append({"ack": self.message, "result": result})
+            operations += self.with_ack
+            operations += merged(self.follow_ups)
+            if self.store.is_used and not self.reported:    # an earlier run may have reported
+                operations.append({"delete": self.store.keys.progress})
+            results = settling.succeed(self.store, self.inbox, operations)
+            if self._marker:
+                children.wake_parent(self.message, results[0])
+
+    def _encode_result(self, value: object) -> object:
+        """Return the JSON value of the task's result. Raises TaskError if it cannot be stored."""
         note: notes.Note = {}
         try:
             result = self.task.signature.encode_result(value, note)
@@ -408,37 +451,36 @@ class Run:
                            "dataclass, or convert the time to datetime.UTC")
         return result
 
+    # --- after an exception
+
     def _fail(self, error: BaseException) -> None:
-        """Note the facts that decide how the attempt ends. A child settles its message itself, to
-        wake its parent if it is dead. So does a job with on_failure, which an older pool does not
-        know. Otherwise, and if a request fails here, the pool does."""
+        """Give `control` the facts from which it decides how the attempt ends, and prepare the
+        job's keys for a retry. Usually the pool then settles the message."""
         message = self.message
         is_unstarted = self.is_unable or wrappers.is_refused_call(self.task.function, error)
         self.control.exception_cause = self._cause_of(error, is_unstarted)
         if message.settled or is_clean_exit(error):
             return
         if self._commits is not None:
-            self._commits.finish()      # the job keeps its own reason, and a retry finds the entry
+            # A step that was rolled back keeps its UNCOMMITTED entry, which rejects the retry.
+            self._commits.finish()
         if not self.control.forced:
             if is_unstarted:
                 self.control.ending_without_start = retrying.ending_without_start(message, error)
             elif isinstance(error, _Shutdown):
-                self.store.note({FORGIVEN: self.store.entries.get(FORGIVEN, 0) + 1})
+                retrying.forgive_this_attempt(self.store)
             else:
-                self._forgive_earlier_attempts()
+                retrying.forgive_earlier_attempts(self.store)
         self.inbox.reopen(error)
         settling.prepare_retry(self.store, self.inbox)
+
         ending = self.control.ending(message, error)
         if self.reported and (ending == CANCELLED or ending.verb == "reject"):
             self.connection.report(Report(message, self.reported, is_final=True))
-        # A stopped job keeps its lease until its threads and processes have ended.
-        if ending.verb == "release" or self.control.forced or not (
-                self._parent or self.task.on_failure):
+        if self.control.forced:     # it keeps its lease until its threads and processes have ended
             return
-        with contextlib.suppress(RaftnetError):
-            outcome = (failures.settle_now if self.task.on_failure else settle)(message, ending)
-            if outcome == Outcome.DEAD_LETTERED and self._parent:
-                children.wake(message, message.client.execute(children.take_request(message))[0])
+        if ending.verb != "release" and (self._marker or self.task.on_failure):
+            self._settle_failure(ending)
 
     def _cause_of(self, error: BaseException, is_unstarted: bool) -> Cause:
         """Return where an exception came from. Only RAISED uses one of the task's retries."""
@@ -450,25 +492,34 @@ class Run:
             return Cause.UNABLE
         return Cause.RAISED
 
-    def _forgive_earlier_attempts(self) -> None:
-        """Count a workflow's retries and backoff from its last stored step. The entries are read
-        for this only if the job would otherwise be out of retries."""
-        control, policy, deliveries = self.control, self.task.policy, self.message.deliveries
-        if self.store.is_read or 0 < (policy.retries or 0) < deliveries:
-            with contextlib.suppress(Leaving):
-                control.forgiven = self.store.entries.get(FORGIVEN, 0)
-        if control.forgiven and policy.backoff_s is None:
-            control.queue_backoff_s = retrying.queue_backoff_s(self.message,
-                                                               deliveries - control.forgiven)
+    def _settle_failure(self, ending: Ending) -> None:
+        """Nack or reject the message without the pool. A child does so to wake its parent if it
+        becomes a dead letter. A task with on_failure does so because an older pool would not call
+        that function. If a request fails here, the pool settles the message after all."""
+        message = self.message
+        with contextlib.suppress(RaftnetError):
+            if self.task.on_failure:
+                outcome = failures.settle_now(message, ending)
+            else:
+                outcome = settle(message, ending)
+            if outcome == Outcome.DEAD_LETTERED and self._marker:
+                request, _ = message.client.execute(children.take_wake_request(message))
+                children.wake_parent(message, request)
 
 
-def is_async(function: Any) -> bool:
-    return inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(
-        type(function).__call__)
+def _comes_from_leaving(error: BaseException) -> bool:
+    """Return whether the error is Leaving, or its effect on the parallel branches of a task."""
+    import asyncio
+    from concurrent import futures
+    if isinstance(error, Leaving | asyncio.CancelledError | futures.CancelledError):
+        return True
+    # A TaskGroup may raise Leaving together with a real failure. The task's handlers have not seen
+    # that failure, so it is left to the next run.
+    return isinstance(error, BaseExceptionGroup) and error.subgroup(Leaving) is not None
 
 
-def _complete(coroutine: Coroutine[Any, Any, object],
-              loop: "AbstractEventLoop | None") -> object:
+def _run_on_loop(coroutine: Coroutine[Any, Any, object],
+                 loop: "AbstractEventLoop | None") -> object:
     """Run a coroutine on the worker's loop, which may be running in another thread."""
     import asyncio
     if loop is None:

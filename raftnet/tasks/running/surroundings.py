@@ -13,47 +13,55 @@ from raftnet.tasks.runningjob import RunningJob
 
 
 def are_needed(body: dict[str, Any]) -> bool:
-    """Return whether `integrated` has any effect."""
+    """Return whether `enter` has any effect."""
     modules = sys.modules
     return ("traceparent" in body or tracing.PACKAGE in modules or "sentry_sdk" in modules
             or "django.db" in modules)
 
 
-def integrated(job: RunningJob, message: LeasedMessage, body: dict[str, Any],
-               is_testing: bool) -> contextlib.ExitStack:
-    """Enter the contexts around a whole run, including its hooks and its last transaction."""
+def enter(job: RunningJob, message: LeasedMessage, body: dict[str, Any],
+          is_testing: bool) -> contextlib.ExitStack:
+    """Enter the contexts around a whole run, including its hooks and its last transaction.
+    Returns the stack that leaves them."""
     control = control_of(message)
 
     def is_error(error: BaseException) -> bool:
+        """Return whether to report the exception. A requested retry, for example, is no error."""
         verb = control.ending(message, error).verb
-        return not (isinstance(error, GeneratorExit) or is_clean_exit(error) or verb == "release"
-                    or verb == "nack" and is_request(error))
+        if isinstance(error, GeneratorExit) or is_clean_exit(error) or verb == "release":
+            return False
+        return not (verb == "nack" and is_request(error))
+
+    def is_error_for_sentry(error: BaseException) -> bool:
+        # A cancelled job is no error, and `note_aborted` reports a time limit.
+        return not control.forced and is_error(error)
 
     with contextlib.ExitStack() as stack:
-        fields = _enter(stack, tracing.incoming(body))
+        trace_fields = _enter_harmlessly(stack, tracing.incoming(body))
         if sys.modules.get(tracing.PACKAGE):
             from raftnet.tasks.integrations import spans
-            _enter(stack, spans.span(job, fields, is_error))
+            _enter_harmlessly(stack, spans.span(job, trace_fields, is_error))
         if sys.modules.get("sentry_sdk"):
             from raftnet.tasks.integrations import sentry
-            _enter(stack, sentry.capturing(       # a time limit goes to `note_aborted`
-                job, lambda error: not control.forced and is_error(error)))
+            _enter_harmlessly(stack, sentry.capturing(job, is_error_for_sentry))
         if sys.modules.get("django.db") and not is_testing:
             from raftnet.tasks.integrations import databases
-            _enter(stack, databases.renewing())
+            _enter_harmlessly(stack, databases.renewing())
         return stack.pop_all()
 
 
-def _enter(stack: contextlib.ExitStack, manager: contextlib.AbstractContextManager[Any]) -> Any:
-    """Enter a context that cannot change how the job ends. contextlib itself would replace an
-    immutable exception."""
+def _enter_harmlessly(stack: contextlib.ExitStack,
+                      manager: contextlib.AbstractContextManager[Any]) -> Any:
+    """Enter a context, and return its value. Leaving it can neither suppress nor replace the job's
+    exception. With `stack.enter_context`, even a correct manager would replace an immutable
+    exception, because contextlib assigns to its traceback."""
     def leave(kind: Any, error: Any, trace: Any) -> None:
         with contextlib.suppress(Exception):
             manager.__exit__(kind, error, trace)
 
-    found = manager.__enter__()
+    value = manager.__enter__()
     stack.push(leave)
-    return found
+    return value
 
 
 async def before_async_job(is_testing: bool) -> None:

@@ -1,12 +1,15 @@
 """The children of `gather`: starting each exactly once, waiting for them, and waking the parent.
 
 A transaction cannot store the ids that it creates. So the children are enqueued with the longest
-delay, together with a marker key that their field `parent` names. Then their ids are stored, they
-are promoted, and the marker is deleted. A run that finds no stored ids searches the queues for the
-marker's name. If the parent ends before it has promoted them, they find the marker and are dropped.
+delay, together with a *marker*: a key that their field `parent` names. Then their ids are stored,
+they are promoted, and the marker is deleted. A run that finds no stored ids searches the queues for
+the marker's name. If the parent ends before it has promoted its children, they find the marker
+after their delay, and are dropped.
 
 The children's job keys say whether they have ended. The parent asks its last pending child to wake
-it, through the key `QUEUE/awaited/ID`. That only shortens the wait: the parent also checks by time.
+it, through that child's key `awaited`. That only shortens the wait: the parent also checks by time.
+
+docs/internals/workflows.md lists the fields of a gather's entry.
 """
 
 import contextlib
@@ -39,13 +42,17 @@ from raftnet.tasks.workflows.checkpoints import (
     TaskError,
 )
 from raftnet.tasks.workflows.runstate import Pending, TimedOut, is_due
-from raftnet.wire import reservedkeys
 from raftnet.wire.queuecommands import Setting
-from raftnet.wire.reservedkeys import JobKeys
+from raftnet.wire.reservedkeys import STEPS, JobKeys
 
-CHECK_S_MIN, CHECK_S_MAX = 5.0, 600.0
-MARKER_S = 365 * DAY_S
-_markers = itertools.count()
+# A parent checks its children again after a quarter of the time that it has waited, within these
+# bounds.
+CHECK_S_MIN = 5.0
+CHECK_S_MAX = 600.0
+MARKER_S = 365 * DAY_S      # the time to live of a marker
+_LEFT = "left "     # the prefix of the entry that lists children whose job keys must be deleted
+_marker_numbers = itertools.count()
+
 Entry = dict[str, Any]
 
 
@@ -58,182 +65,276 @@ class ChildError(Reject):
 # --- in the parent
 
 
-def gather(store: Checkpoints, key: str, calls: Sequence[Call[Any]], errors: bool,
-           end: float | None, groups: object) -> Entry | Pending:
-    """Return the entry of a finished gather, or Pending. Raises ChildError or TimedOut. `groups` is
-    that field of the job's message."""
+def gather(store: Checkpoints, key: str, calls: Sequence[Call[Any]], accepts_errors: bool,
+           deadline: float | None, inherited_groups: object) -> Entry | Pending:
+    """Take a gather as far as possible, from wherever an earlier run has stopped.
+
+    Returns its entry if it has finished, or else Pending. Raises ChildError or TimedOut.
+    `inherited_groups` is the field `groups` of the job's own message."""
     with store.guarded():
         if key not in store.entries:
-            _enqueue(store, key, calls, end, groups)
+            _enqueue_children(store, key, calls, deadline, inherited_groups)
         if "marker" in store.entries[key]:
-            _start(store, key)
-        if "results" not in (entry := store.entries[key]) and "late" not in entry:
-            if end is not None and "until" not in entry:        # a deploy has added the timeout
-                store.note({key: entry | {"until": end}})
-            if pending := _collect(store, key, errors):
-                return pending
+            _start_children(store, key)
+
         entry = store.entries[key]
-        if left := store.entries.get(f"left {key}"):
-            if "late" in entry:     # not in a transaction, which one running child would abort
-                for queue, ids in _by_queue(left).items():
-                    store.message.client.queue(queue).cancel(ids)
-            store.execute_all(_deletes(left))
-            store.note({f"left {key}": None})
+        if "results" not in entry and "late" not in entry:
+            if deadline is not None and "until" not in entry:       # a deploy has added the timeout
+                store.note({key: entry | {"until": deadline}})
+            pending = _collect_results(store, key, accepts_errors)
+            if pending:
+                return pending
+
+        entry = store.entries[key]
+        _clean_up_children(store, key, has_timed_out="late" in entry)
     if "late" in entry:
         raise TimedOut(f"{key}: the children did not end in time: catch TimeoutError to continue "
                        "without them")
     return entry
 
 
-def _runs(items: Iterator[str]) -> list[list[Any]]:
-    return [[item, len(list(same))] for item, same in itertools.groupby(items)]
+def _enqueue_children(store: Checkpoints, key: str, calls: Sequence[Call[Any]],
+                      deadline: float | None, inherited_groups: object) -> None:
+    """Enqueue the children with the longest delay, in one transaction with the marker and the
+    gather's entry. Their ids are only noted."""
+    message = store.message
+    now = store.now()
+    marker = store.keys.children_marker(message.delivery, next(_marker_numbers))
+    groups = _ancestor_groups(message, inherited_groups)
+    enqueues = merged(call.operation(now, parent=marker, groups=groups) | {"keep": KEPT_S}
+                      for call in calls)
+    _check_options(message, key, enqueues, groups)
+
+    entry: Entry = {"tasks": _run_lengths(call.task for call in calls),
+                    "calls": matching.digests(calls),
+                    "queues": _run_lengths(call.options["queue"] for call in calls),
+                    "since": now,
+                    "marker": marker}
+    if deadline is not None:
+        entry["until"] = deadline
+    put_marker = {"put": marker, "value": "", "ttl": MARKER_S}
+    delayed_enqueues = [enqueue | {"delay": DELAY_MAX_S} for enqueue in enqueues]
+    _, *id_lists = store.save({key: entry}, put_marker, *delayed_enqueues)
+    store.note({key: entry | {"ids": list(itertools.chain.from_iterable(id_lists))}})
 
 
-def _enqueue(store: Checkpoints, key: str, calls: Sequence[Call[Any]], end: float | None,
-             inherited: object) -> None:
-    message, now = store.message, store.now()
-    marker = store.keys.children_marker(message.delivery, next(_markers))
-    groups = [each for each in (inherited if isinstance(inherited, list) else ())
-              if isinstance(each, list) and list(map(type, each)) == [str, str]]
-    groups += [[message.queue, message.group]] if message.group else []
-    operations = merged(call.operation(now, parent=marker, groups=groups) | {"keep": KEPT_S}
-                        for call in calls)
-    _check_options(message, key, operations, groups)
-    entry = {"tasks": _runs(call.task for call in calls), "calls": matching.digests(calls),
-             "queues": _runs(call.options["queue"] for call in calls), "since": now,
-             "marker": marker, **({} if end is None else {"until": end})}
-    found = store.save({key: entry}, {"put": marker, "value": "", "ttl": MARKER_S},
-                       *(each | {"delay": DELAY_MAX_S} for each in operations))
-    store.note({key: entry | {"ids": [id for ids in found[1:] for id in ids]}})
+def _run_lengths(names: Iterator[str]) -> list[list[Any]]:
+    """Compress repeated names to pairs of a name and a count. `expanded` is the inverse."""
+    return [[name, len(list(repeats))] for name, repeats in itertools.groupby(names)]
 
 
-def _check_options(message: LeasedMessage, key: str, operations: list[Operation],
-                   groups: list[list[str]]) -> None:
-    """Raise TaskError for a child that could not start. `groups` are those of its ancestors."""
-    wanted = {(each["enqueue"], group_name(each["group"]).decode(errors="surrogateescape"))
-              for each in operations}
-    if (message.queue, message.group) in wanted or any(
-            each["delay"] or each["dedup"] for each in operations):
+def _ancestor_groups(message: LeasedMessage, inherited: object) -> list[list[str]]:
+    """Return [queue, group] of the job and of each of its ancestors that has a group."""
+    groups = []
+    if isinstance(inherited, list):     # any program may have written the message
+        for pair in inherited:
+            if isinstance(pair, list) and list(map(type, pair)) == [str, str]:
+                groups.append(pair)
+    if message.group:
+        groups.append([message.queue, message.group])
+    return groups
+
+
+def _check_options(message: LeasedMessage, key: str, enqueues: list[Operation],
+                   ancestor_groups: list[list[str]]) -> None:
+    """Raise TaskError if a child has an option with which it could not start."""
+    child_groups = set()
+    for enqueue in enqueues:
+        group = group_name(enqueue["group"]).decode(errors="surrogateescape")
+        child_groups.add((enqueue["enqueue"], group))
+    has_delay_or_dedup = any(enqueue["delay"] or enqueue["dedup"] for enqueue in enqueues)
+    if has_delay_or_dedup or (message.queue, message.group) in child_groups:
         raise TaskError(f"{key}: a child cannot have a delay, a dedup id or its parent's group: "
                         "remove that option")
-    held = Counter((queue, group) for queue, group in groups)
-    for queue, group in wanted & held.keys():
+
+    # Each waiting ancestor occupies one of its group's places.
+    occupied = Counter((queue, group) for queue, group in ancestor_groups)
+    for queue, group in child_groups & occupied.keys():
         limit = message.client.queue(queue).describe().settings[Setting.GROUP_LIMIT]
-        if 0 < limit <= held[queue, group]:
+        if 0 < limit <= occupied[queue, group]:
             raise TaskError(f"{key}: a child cannot have the group {group!r:.60} of its ancestor, "
                             "because each would wait for the other: remove that option")
 
 
-def _start(store: Checkpoints, key: str) -> None:
-    """Store the ids of the enqueued children, and end their delay."""
-    client, entry = store.message.client, store.entries[key]
-    if "ids" not in entry:
-        queues = expanded(entry["queues"])
-        text = "".join(entry["marker"].rpartition(reservedkeys.STEPS.folder)[1:]) + '"'
-        found = {queue: iter(sorted(listed.id for listed in client.queue(queue).inspect(
-            len(queues), state="delayed", find=text, preview=1)[1]))
-            for queue in dict.fromkeys(queues)}
-        entry = entry | {"ids": [next(found[queue], 0) for queue in queues]}
+def _start_children(store: Checkpoints, key: str) -> None:
+    """Store the ids of the enqueued children, end their delay, and delete the marker."""
+    entry = store.entries[key]
+    if "ids" not in entry:      # the run that enqueued them has died before it could store them
+        entry = entry | {"ids": _search_ids(store, entry)}
         if not all(entry["ids"]):
             store.save({key: None})         # the others keep their marker, so they never run
             raise ChildError(f"{key}: children were removed before they could start: redrive this "
                              "job to start all of them again")
     store.save({key: entry})
-    for queue, ids in _by_queue(entry).items():
-        client.queue(queue).promote(ids)
+    for queue, ids in _ids_by_queue(entry).items():
+        store.message.client.queue(queue).promote(ids)
     store.save({key: _without(entry, "marker")}, {"delete": entry["marker"]})
 
 
-def _collect(store: Checkpoints, key: str, errors: bool) -> Pending | None:
-    """Store the results or the timeout, unless the gather is still pending."""
-    entry, now = store.entries[key], store.now()
-    children, end = children_of(entry), entry.get("until", math.inf)
-    left = {f"left {key}": {"queues": entry["queues"], "ids": entry["ids"]}}
+def _search_ids(store: Checkpoints, entry: Entry) -> list[int]:
+    """Search the delayed messages for the gather's marker, and return the children's ids in the
+    order of the calls. A child that no longer exists has the id 0."""
+    # The queue's name may have escapes in JSON, so search only for the rest, up to the quote.
+    _, folder, name = entry["marker"].rpartition(STEPS.folder)
+    search_text = f'{folder}{name}"'
+    queues = expanded(entry["queues"])
+    unused_ids = {}
+    for queue in dict.fromkeys(queues):
+        _, listing = store.message.client.queue(queue).inspect(
+            len(queues), state="delayed", find=search_text, preview=1)
+        unused_ids[queue] = iter(sorted(listed.id for listed in listing))
+    return [next(unused_ids[queue], 0) for queue in queues]
+
+
+def _collect_results(store: Checkpoints, key: str, accepts_errors: bool) -> Pending | None:
+    """Store the results if all children have ended, or else the timeout if it has come. Otherwise
+    return Pending."""
+    entry = store.entries[key]
+    now = store.now()
+    deadline = entry.get("until", math.inf)
+    children = children_of(entry)
+
     outcomes: list[JobOutcome] = []
-    for child, outcome in _outcomes(store, children[::-1]):     # the last are usually still pending
+    # The last children are the most likely to be pending, so reading them first saves requests.
+    for child, outcome in _read_outcomes(store, children[::-1]):
         if outcome.state != "pending":
             outcomes.append(outcome)
-        elif is_due(end, now):      # stored first, or a replay would see cancelled children fail
-            store.save({key: entry | {"late": True}} | left)
+        elif is_due(deadline, now):
+            # Store this before cancelling the children, or a later run would see them as failed.
+            store.save({key: entry | {"late": True}} | _left_entry(key, entry))
             return None
         else:
             check_s = min(max((now - entry["since"]) / 4, CHECK_S_MIN), CHECK_S_MAX)
-            return Pending(min(now + check_s, end), child)
+            return Pending(min(now + check_s, deadline), child)
     outcomes.reverse()
-    failed = {str(place): [state, data.decode(errors="replace")]
-              for place, (state, data) in enumerate(outcomes) if state != "done"}
-    if failed and not errors:
-        place, (state, reason) = next(iter(failed.items()))
-        queue, id = children[int(place)]
-        raise ChildError(f"{key}: {len(failed)} of {len(children)} children failed; job {id} of "
-                         f"{queue}: {reason or state}")
-    results = [read_result(data, scalars.parse_float) if state == "done" else None
-               for state, data in outcomes]
-    texts = {str(place): outcomes[place].data.decode(errors="surrogatepass")
-             for place, result in enumerate(results) if scalars.has_number(result)}
-    done = {key: _without(entry, "ids", "queues", "since", "until")
-            | {"failed": failed, "results": results} | ({"texts": texts} if texts else {})}
+
+    if not accepts_errors:
+        _raise_if_any_failed(key, children, outcomes)
+    changes = {key: _finished_entry(entry, outcomes)}
     if len(children) <= OPERATIONS_MAX:
-        store.save(done, *_deletes(entry))
+        store.save(changes, *_delete_job_keys(entry))
     else:
-        store.save(done | left)
+        store.save(changes | _left_entry(key, entry))
     return None
 
 
-def _outcomes(store: Checkpoints, children: list[JobKeys]) -> Iterator[tuple[JobKeys, JobOutcome]]:
+def _read_outcomes(store: Checkpoints,
+                   children: list[JobKeys]) -> Iterator[tuple[JobKeys, JobOutcome]]:
     """Read the children's job keys, as many at a time as fit into a reply."""
-    at, count, size = 0, OPERATIONS_MAX, 0
-    while some := children[at:at + count]:
+    start = 0
+    batch_size = OPERATIONS_MAX
+    total_bytes = 0
+    while start < len(children):
+        batch = children[start:start + batch_size]
         try:
-            found = store.request([{"get": child.result} for child in some])
+            items = store.request([{"get": child.result} for child in batch])
         except RefusedError as error:
-            if len(some) == 1 or error.status not in (Status.REPLY_FULL, Status.LIMIT):
+            is_reply_too_large = error.status in (Status.REPLY_FULL, Status.LIMIT)
+            if not is_reply_too_large or len(batch) == 1:
                 raise
-            count = len(some) // 2
+            batch_size = len(batch) // 2
             continue
-        at, size = at + count, size + sum(len(item.value) for item in found if item)
-        parts.check_size(size, parts.TOTAL_BYTES_MAX, "the results of this job's children are")
-        yield from zip(some, (JobOutcome.of(item.value if item else b"") for item in found))
+        start += len(batch)
+        job_values = [item.value if item else b"" for item in items]
+        total_bytes += sum(map(len, job_values))
+        parts.check_size(total_bytes, parts.TOTAL_BYTES_MAX,
+                         "the results of this job's children are")
+        for child, value in zip(batch, job_values, strict=True):
+            yield child, JobOutcome.of(value)
 
 
-def _by_queue(entry: Entry) -> dict[str, list[int]]:
-    found = defaultdict(list)
-    for queue, id in children_of(entry):
-        found[queue].append(id)
-    return found
+def _raise_if_any_failed(key: str, children: list[JobKeys], outcomes: list[JobOutcome]) -> None:
+    failures = [(child, outcome) for child, outcome in zip(children, outcomes, strict=True)
+                if outcome.state != "done"]
+    if failures:
+        child, outcome = failures[0]
+        reason = outcome.data.decode(errors="replace") or outcome.state
+        raise ChildError(f"{key}: {len(failures)} of {len(children)} children failed; job "
+                         f"{child.id} of {child.queue}: {reason}")
 
 
-def _deletes(entry: Entry) -> list[Operation]:
+def _finished_entry(entry: Entry, outcomes: list[JobOutcome]) -> Entry:
+    """Return a gather's entry with the children's results instead of their ids."""
+    results: list[Any] = []
+    failed = {}         # by position
+    exact_texts = {}    # by position, for results with digits that a float would lose
+    for position, (state, data) in enumerate(outcomes):
+        if state != "done":
+            results.append(None)
+            failed[str(position)] = [state, data.decode(errors="replace")]
+            continue
+        result = read_result(data, scalars.parse_float)
+        results.append(result)
+        if scalars.has_number(result):
+            exact_texts[str(position)] = data.decode(errors="surrogatepass")
+
+    finished = _without(entry, "ids", "queues", "since", "until")
+    finished["failed"] = failed
+    finished["results"] = results
+    if exact_texts:
+        finished["texts"] = exact_texts
+    return finished
+
+
+def _left_entry(key: str, entry: Entry) -> Entry:
+    """Return the entry that keeps a gather's children until `_clean_up_children` has run."""
+    return {_LEFT + key: {"queues": entry["queues"], "ids": entry["ids"]}}
+
+
+def _clean_up_children(store: Checkpoints, key: str, has_timed_out: bool) -> None:
+    """Delete any job keys that a finished gather has left. After a timeout, first cancel the
+    children that have not started."""
+    left = store.entries.get(_LEFT + key)
+    if not left:
+        return
+    if has_timed_out:       # not in a transaction, which one running child would abort
+        for queue, ids in _ids_by_queue(left).items():
+            store.message.client.queue(queue).cancel(ids)
+    store.execute_all(_delete_job_keys(left))
+    store.note({_LEFT + key: None})
+
+
+def _ids_by_queue(entry: Entry) -> dict[str, list[int]]:
+    ids_by_queue = defaultdict(list)
+    for child in children_of(entry):
+        ids_by_queue[child.queue].append(child.id)
+    return ids_by_queue
+
+
+def _delete_job_keys(entry: Entry) -> list[Operation]:
     return [{"delete": child.result} for child in children_of(entry)]
 
 
-def _without(entry: Entry, *names: str) -> Entry:
-    return {name: value for name, value in entry.items() if name not in names}
+def _without(entry: Entry, *fields: str) -> Entry:
+    return {field: value for field, value in entry.items() if field not in fields}
 
 
 def ask_to_wake(parent: JobKeys, child: JobKeys, seconds: float) -> Operation:
     """Return the operation that asks a child to wake its parent, if it ends within this time."""
-    return {"put": child.awaited, "json": list(parent), "ttl": seconds}
+    return {"put": child.awaited, "json": [parent.queue, parent.id], "ttl": seconds}
 
 
-def wake_if_ended(message: LeasedMessage, awaited: list[JobKeys]) -> None:
+def wake_if_ended(parent: LeasedMessage, awaited: list[JobKeys]) -> None:
     """End the wait that a parent has just begun, if a child has ended too early to wake it."""
+    client = parent.client
     with contextlib.suppress(RaftnetError):
         for child in awaited:
-            if message.client.queue(child.queue).job(child.id).state() != "pending":
-                message.client.execute([{"delete": child.awaited}])
-                message.client.queue(message.queue).promote(message.id)
+            if client.queue(child.queue).job(child.id).state() != "pending":
+                client.execute([{"delete": child.awaited}])
+                client.queue(parent.queue).promote(parent.id)
 
 
 # --- in a child
 
 
 def is_orphan(store: Checkpoints, marker: str) -> bool:
-    """Return whether the parent has never started this child."""
+    """Return whether this child was delivered only because its longest delay has passed: its parent
+    has never started it."""
     sent = store.message.sent
-    if sent is None or time.time() - sent < DELAY_MAX_S - DAY_S:
+    if sent is None or time.time() - sent < DELAY_MAX_S - DAY_S:    # saves the request below
         return False
-    return store.execute([{"get": marker}])[0] is not None and not store.entries
+    (marker_item,) = store.execute([{"get": marker}])
+    return marker_item is not None and not store.entries
 
 
 def drop(store: Checkpoints) -> None:
@@ -241,15 +342,16 @@ def drop(store: Checkpoints) -> None:
     store.execute([{"ack": store.message}, {"delete": store.keys.result}])
 
 
-def take_request(message: LeasedMessage) -> list[Operation]:
-    """Return the operations that read and delete the parent's request to be woken."""
-    key = JobKeys(message.queue, message.id).awaited
+def take_wake_request(child: LeasedMessage) -> list[Operation]:
+    """Return the operations that read and delete the parent's request to be woken. Pass the result
+    of the first one to `wake_parent`."""
+    key = JobKeys(child.queue, child.id).awaited
     return [{"get": key}, {"delete": key}]
 
 
-def wake(message: LeasedMessage, request: KeyItem | None) -> None:
-    """End the wait of the parent that has made this request."""
+def wake_parent(child: LeasedMessage, request: KeyItem | None) -> None:
+    """End the wait of the parent that has made this request. If that fails, its timer does."""
     if request is not None:
         queue, id = request.json()
         with contextlib.suppress(RaftnetError):
-            message.client.queue(queue).promote(id)
+            child.client.queue(queue).promote(id)

@@ -1,4 +1,8 @@
-"""Matches the calls of a `gather` with the calls that an earlier run has enqueued."""
+"""Matches the calls of a `gather` with the calls that an earlier run has enqueued.
+
+A task may build its list of calls in a different order each time, for example from a set. So the
+first run stores a digest of each call, by which a later run finds the result of each call.
+"""
 
 import base64
 import functools
@@ -12,37 +16,66 @@ from raftnet.client.values.checks import group_name
 from raftnet.tasks.calls import Call
 from raftnet.tasks.workflows.checkpoints import TaskError
 
-_CALL, _OPTIONS = 8, 4      # characters of a digest: for task and arguments; for queue and group
+# A call's digest has two sections, with these numbers of characters.
+_CALL_LENGTH = 8        # for its task, arguments and notes
+_OPTIONS_LENGTH = 4     # for its queue and group
+_DIGEST_LENGTH = _CALL_LENGTH + _OPTIONS_LENGTH
 _encode = json.JSONEncoder(sort_keys=True).encode
 
 
 def digests(calls: Sequence[Call[Any]]) -> str:
     """Return the digests of all calls as one text."""
-    of_options = functools.cache(lambda queue, group: _digest([queue, group.hex()], _OPTIONS))
-    return "".join(_digest([call.task, call.args, call.kwargs, *filter(None, [call.notes])], _CALL)
-                   + of_options(call.options["queue"], group_name(call.options.get("group")))
-                   for call in calls)
+    @functools.cache        # most calls have the same options
+    def hash_options(queue: str, group: bytes) -> str:
+        return _hash([queue, group.hex()], _OPTIONS_LENGTH)
+
+    sections = []
+    for call in calls:
+        fields = [call.task, call.args, call.kwargs]
+        if call.notes:
+            fields.append(call.notes)
+        sections.append(_hash(fields, _CALL_LENGTH))
+        sections.append(hash_options(call.options["queue"], group_name(call.options.get("group"))))
+    return "".join(sections)
 
 
-def places(key: str, stored: str, calls: Sequence[Call[Any]]) -> Sequence[int] | None:
-    """Return the position of each call's result, or None if the calls have changed. Raises
-    TaskError if the stored order would certainly pair a call with another call's result."""
-    if stored == (current := digests(calls)):
+def result_positions(key: str, stored: str, calls: Sequence[Call[Any]]) -> Sequence[int] | None:
+    """Return, for each call, the position of its result among the stored results.
+
+    `stored` is the text that `digests` returned in the first run. Returns None if the calls have
+    changed since, and the caller uses the stored order. Raises TaskError if that order would
+    certainly pair a call with another call's result."""
+    current = digests(calls)
+    if stored == current:
         return range(len(calls))
-    for length in (_CALL + _OPTIONS, _CALL):
-        old, new = ([text[at:at + length] for at in range(0, len(text), _CALL + _OPTIONS)]
-                    for text in (stored, current))
+
+    for length in (_DIGEST_LENGTH, _CALL_LENGTH):       # the second pass ignores the options
+        old = _split(stored, length)
+        new = _split(current, length)
         if Counter(old) == Counter(new):
-            where = defaultdict(list)
-            for place in reversed(range(len(old))):
-                where[old[place]].append(place)
-            return [where[each].pop() for each in new]
-    common = (Counter(old) & Counter(new)).total()
-    if sum(map(str.__eq__, old, new)) < common < len(new):
+            return _positions_in(old, new)
+
+    in_both = (Counter(old) & Counter(new)).total()
+    in_same_position = sum(before == now for before, now in zip(old, new, strict=False))
+    if in_same_position < in_both < len(new):
         raise TaskError(f"{key:.80}: the calls have changed since they were enqueued, so results "
                         "would go to the wrong items: get the items from a step")
     return None
 
 
-def _digest(value: object, length: int) -> str:
-    return base64.b64encode(hashlib.sha256(_encode(value).encode()).digest())[:length].decode()
+def _split(text: str, length: int) -> list[str]:
+    """Return the first `length` characters of each digest in the text."""
+    return [text[start:start + length] for start in range(0, len(text), _DIGEST_LENGTH)]
+
+
+def _positions_in(old: list[str], new: list[str]) -> list[int]:
+    """Return where each new digest is in the old list. Equal digests keep their order."""
+    unused_positions = defaultdict(list)        # by digest, with the first position last
+    for position in reversed(range(len(old))):
+        unused_positions[old[position]].append(position)
+    return [unused_positions[digest].pop() for digest in new]
+
+
+def _hash(value: object, length: int) -> str:
+    sha256 = hashlib.sha256(_encode(value).encode()).digest()
+    return base64.b64encode(sha256)[:length].decode()

@@ -30,7 +30,7 @@ def _without_tail(writer, *arguments):
 # By name: the patch, and the text of a problem that it must cause.
 BREAKS = {
     "results by position": (
-        mock.patch.object(matching, "places", lambda _, __, calls: range(len(calls))),
+        mock.patch.object(matching, "result_positions", lambda _, __, calls: range(len(calls))),
         "wrong result"),
     "a TaskGroup cancels steps": (
         mock.patch.object(introspection, "is_cancelled_by_group", bool), "healthy step repeated"),
