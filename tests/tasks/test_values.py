@@ -19,7 +19,7 @@ from typing import Any, Literal, TypedDict
 from uuid import UUID, uuid4
 
 from raftnet.tasks import App, step
-from raftnet.tasks.serialization.roundtrip import DEPTH_MAX
+from raftnet.tasks.serialization.conversion import DEPTH_MAX
 from raftnet.tasks.serialization.values import SCALARS, decode, encode
 from tests.tasks.randomvalues import (
     BERLIN,

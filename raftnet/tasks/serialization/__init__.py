@@ -1,5 +1,13 @@
 """Converts arguments, results and events to JSON and back, as their annotations say.
 
-`values.py` converts one value, and `signatures.py` the arguments and the result of a function.
-docs/values.md has the rules.
+docs/values.md has the rules. From the top down, the modules are:
+
+- `signatures` converts the arguments and the result of a function, and `wrappers` helps it with
+  decorated functions.
+- `values` converts one value. It uses `roundtrip` to check that the value will arrive unchanged,
+  and `notes` to carry the facts that JSON omits.
+- `converters` chooses the converter for an annotation. The converters are in `classes`,
+  `containers`, `records`, `unions`, `models` and `plainjson`.
+- `scalars` has the JSON forms of types such as datetime, and `conversion` has the state and the
+  errors that all converters share. `hints`, `parts` and `stackroom` are utilities.
 """

@@ -1,4 +1,8 @@
-"""Evaluates the annotations of functions and records."""
+"""Evaluates the annotations of functions and records.
+
+A *record* is a dataclass, a NamedTuple or a TypedDict. Functions that take a list of `problems`
+add a text to it for each annotation that cannot be evaluated.
+"""
 
 import inspect
 import sys
@@ -7,86 +11,119 @@ from collections import abc
 from types import SimpleNamespace
 from typing import Any
 
-# annotationlib.Format.FORWARDREF: an undefined name must not hide the other annotations.
-FORWARDREF = 3 if sys.version_info >= (3, 14) else None
+# Python 3.14 evaluates annotations when they are requested. With annotationlib.Format.FORWARDREF,
+# an undefined name in one annotation does not hide the other annotations.
+_HAS_LAZY_ANNOTATIONS = sys.version_info >= (3, 14)
+_FORWARDREF_FORMAT = 3
+
+
+def signature_of(function: Any, **options: Any) -> inspect.Signature:
+    """Return `inspect.signature(function)`, even if an annotation has an undefined name."""
+    if _HAS_LAZY_ANNOTATIONS:
+        options["annotation_format"] = _FORWARDREF_FORMAT
+    return inspect.signature(function, **options)
 
 
 def resolve(annotation: Any, module_names: dict[str, Any], owner: Any,
             problems: list[str] | None = None) -> Any:
-    """Evaluate an annotation of a function or class. One that cannot be evaluated is Any, and the
-    reason is added to `problems`."""
-    names = {each.__name__: each for each in getattr(owner, "__type_params__", ())}
+    """Evaluate an annotation of the function or class `owner`. Return Any if that fails."""
+    local_names = {param.__name__: param for param in getattr(owner, "__type_params__", ())}
     if isinstance(owner, type):
-        names = {**vars(owner), **module_names, owner.__name__: owner, **names}
+        # Later entries win, so a class attribute does not hide a name of the module.
+        local_names = {**vars(owner), **module_names, owner.__name__: owner, **local_names}
     try:
-        holder = SimpleNamespace(__annotations__={"it": annotation})
-        return typing.get_type_hints(holder, module_names, names, include_extras=True)["it"]
+        # get_type_hints evaluates all annotations of an object, so give it an object with only one.
+        holder = SimpleNamespace(__annotations__={"only": annotation})
+        return typing.get_type_hints(holder, module_names, local_names, include_extras=True)["only"]
     except Exception as error:      # noqa: BLE001  # user code may raise anything
         if problems is not None and "ClassVar" not in str(annotation):
-            problems.append(f"{error!s:.200}" + (
-                f", in {owner.__name__}" if isinstance(owner, type) else ""))
+            problem = f"{error!s:.200}"
+            if isinstance(owner, type):
+                problem += f", in {owner.__name__}"
+            problems.append(problem)
         return Any
 
 
 def is_record(kind: Any) -> bool:
-    """Return whether this is the class of a dataclass, a NamedTuple or a TypedDict."""
-    return isinstance(kind, type) and any(
-        hasattr(kind, mark) for mark in ("__dataclass_fields__", "_fields", "__total__"))
+    """Return whether `kind` is the class of a dataclass, a NamedTuple or a TypedDict."""
+    if not isinstance(kind, type):
+        return False
+    return (hasattr(kind, "__dataclass_fields__") or hasattr(kind, "_fields")
+            or is_typed_dict(kind))
 
 
-def has_class(annotation: Any) -> bool:
-    """Return whether an annotation mentions a dataclass, a NamedTuple or a model."""
+def is_typed_dict(kind: type) -> bool:
+    return hasattr(kind, "__total__")
+
+
+def mentions_class(annotation: Any) -> bool:
+    """Return whether an annotation mentions a dataclass, a NamedTuple or a model, at any depth."""
     kind = typing.get_origin(annotation) or annotation
-    return (any(hasattr(kind, mark) for mark in ("__dataclass_fields__", "_fields", "model_dump"))
-            or any(map(has_class, typing.get_args(annotation))))
+    if any(hasattr(kind, name) for name in ("__dataclass_fields__", "_fields", "model_dump")):
+        return True
+    return any(mentions_class(arg) for arg in typing.get_args(annotation))
 
 
 def field_hints(kind: type, problems: list[str] | None = None) -> dict[str, Any]:
-    """Return the annotations of a class and its bases."""
-    return {name: resolve(hint, getattr(sys.modules.get(base.__module__), "__dict__", {}), base,
-                          problems)
-            for base in reversed(kind.__mro__) for name, hint in _own_hints(base).items()}
+    """Return the evaluated annotations of a class and its bases, by field name."""
+    annotations = {}
+    for base in reversed(kind.__mro__):
+        for name, annotation in _own_annotations(base).items():
+            module_names = getattr(sys.modules.get(base.__module__), "__dict__", {})
+            annotations[name] = resolve(annotation, module_names, base, problems)
+    return annotations
 
 
-def inherited_hints(kind: type) -> dict[str, Any]:
-    """Return the annotations that generic bases specify, as in `class Users(Page[User])`."""
-    found = {}
+def specialized_hints(kind: type) -> dict[str, Any]:
+    """Return the annotations of the inherited fields whose type variables a base has filled in.
+
+    If `Page[T]` has the field `items: list[T]`, the result for `class Users(Page[User])` is
+    {"items": list[User]}.
+    """
+    specialized = {}
     for base in reversed(vars(kind).get("__orig_bases__", kind.__bases__)):
-        if is_record(origin := typing.get_origin(base) or base):
-            declared = field_hints(origin)
-            for name, hint in (declared | inherited_hints(origin)).items():
-                if (hint := substituted(hint, origin, typing.get_args(base))) != declared[name]:
-                    found[name] = hint
-    return {name: hint for name, hint in found.items()      # a TypedDict copies its bases' fields
-            if hasattr(kind, "__total__") or name not in _own_hints(kind)}
+        base_class = typing.get_origin(base) or base
+        if not is_record(base_class):
+            continue
+        declared = field_hints(base_class)
+        for name, annotation in (declared | specialized_hints(base_class)).items():
+            filled_in = substitute(annotation, base_class, typing.get_args(base))
+            if filled_in != declared[name]:
+                specialized[name] = filled_in
+    # A TypedDict copies the annotations of its bases, so all its fields look like its own.
+    if is_typed_dict(kind):
+        return specialized
+    return {name: annotation for name, annotation in specialized.items()
+            if name not in _own_annotations(kind)}
 
 
-def _own_hints(kind: type) -> dict[str, Any]:
-    options: Any = {"format": FORWARDREF} if FORWARDREF else {}
+def _own_annotations(kind: type) -> dict[str, Any]:
+    options: dict[str, Any] = {}
+    if _HAS_LAZY_ANNOTATIONS:
+        options["format"] = _FORWARDREF_FORMAT
     return inspect.get_annotations(kind, **options)
 
 
-def substituted(annotation: Any, generic: Any, args: tuple[Any, ...]) -> Any:
-    """Replace the type variables of `generic` in an annotation with their arguments."""
-    given = dict(zip(getattr(generic, "__parameters__", ()), args, strict=False))
+def substitute(annotation: Any, generic: Any, args: tuple[Any, ...]) -> Any:
+    """Return the annotation with the type variables of `generic` replaced by `args`."""
+    replacements = dict(zip(getattr(generic, "__parameters__", ()), args, strict=False))
     if isinstance(annotation, typing.TypeVar):
-        return given.get(annotation, annotation)
-    free = typing.get_origin(annotation) and given and getattr(annotation, "__parameters__", ())
-    return annotation[tuple(given.get(each, each) for each in free)] if free else annotation
+        return replacements.get(annotation, annotation)
+    if not typing.get_origin(annotation) or not replacements:
+        return annotation
+    variables = getattr(annotation, "__parameters__", ())
+    if not variables:
+        return annotation
+    return annotation[tuple(replacements.get(variable, variable) for variable in variables)]
 
 
 def check_fields(annotation: Any, problems: list[str], skipped: abc.Iterable[type]) -> None:
-    """Evaluate the fields of all records in an annotation, to find their problems."""
-    left, seen = [annotation], set(skipped)
-    for each in left:
-        left += typing.get_args(each)
-        if is_record(kind := typing.get_origin(each) or each) and kind not in seen:
+    """Add the problems of all records that an annotation leads to, except for those `skipped`."""
+    annotations = [annotation]
+    seen = set(skipped)
+    for current in annotations:     # the list grows during the loop
+        annotations += typing.get_args(current)
+        kind = typing.get_origin(current) or current
+        if is_record(kind) and kind not in seen:
             seen.add(kind)
-            left += field_hints(kind, problems).values()
-
-
-def signature_of(function: Any, **options: Any) -> inspect.Signature:
-    """Return the signature without failing on an annotation."""
-    if FORWARDREF:
-        options["annotation_format"] = FORWARDREF
-    return inspect.signature(function, **options)
+            annotations += field_hints(kind, problems).values()

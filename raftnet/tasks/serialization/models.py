@@ -1,4 +1,7 @@
-"""Converts pydantic's models and field types. It uses pydantic only if the program has imported it.
+"""Converts pydantic's models, and its field types such as HttpUrl.
+
+This module uses pydantic only if the program has imported it. A *dump* is the JSON that pydantic
+writes for a model.
 """
 
 import contextlib
@@ -14,32 +17,36 @@ from pathlib import PurePath
 from typing import Any
 
 from raftnet.tasks.serialization import notes
-from raftnet.tasks.serialization.roundtrip import (
+from raftnet.tasks.serialization.conversion import CONVERSION, Misfit, Mode, Place
+from raftnet.tasks.serialization.parts import (
     ATOMS,
-    Misfit,
-    Place,
-    compare,
     fields_of,
     is_model,
     is_root_model,
     parts_of,
-    untyped,
 )
+from raftnet.tasks.serialization.plainjson import convert_untyped
+from raftnet.tasks.serialization.roundtrip import compare
 from raftnet.tasks.serialization.scalars import FORMS, Form, has_number
+from raftnet.tasks.serialization.unions import Fit, unambiguous_best
 
-_HAS_BACKSLASHES = os.sep != "/"
-# Types of pydantic's validation errors.
-_UNKNOWN_FIELD = ("extra_forbidden", "unexpected_keyword_argument")
-_EMPTY: dict[str, Any] = {"dict_type": {}, "bytes_type": ""} | {
-    f"{kind}_type": [] for kind in ("list", "tuple", "set", "frozen_set", "deque")}
+_HAS_BACKSLASHES = os.sep != "/"        # in the paths of this system
+# The default factories that always return the same value. None means that a field has no factory.
+_CONSTANT_FACTORIES = (None, list, dict, set)
+# The types of pydantic's validation errors for a field that the model does not have.
+_UNKNOWN_FIELD_ERRORS = ("extra_forbidden", "unexpected_keyword_argument")
+# The empty value that pydantic accepts, by the type of its error for another empty value.
+_EMPTY_VALUES: dict[str, Any] = {
+    "dict_type": {}, "bytes_type": "", "list_type": [], "tuple_type": [], "set_type": [],
+    "frozen_set_type": [], "deque_type": []}
+
+
+# --- field types and dataclasses
 
 
 def field_form(annotation: Any) -> Form | None:
-    """Return the form of a type such as HttpUrl, or None if pydantic has nothing to do with it."""
-    parts = annotation, *typing.get_args(annotation)
-    if "pydantic" not in sys.modules or not any(
-            hasattr(part, "__get_pydantic_core_schema__")
-            or getattr(part, "__module__", "").startswith("pydantic_core") for part in parts):
+    """Return the form of a pydantic field type, or None if the annotation is not a usable one."""
+    if "pydantic" not in sys.modules or not _uses_pydantic(annotation):
         return None
     try:
         adapter = sys.modules["pydantic"].TypeAdapter(annotation)
@@ -52,21 +59,39 @@ def field_form(annotation: Any) -> Form | None:
         return form._replace(read=lambda data: adapter.validate_python(form.read(data)),
                              similar=datetime)
 
-    def write(value: Any) -> Any:
-        if type(valid := adapter.validate_python(value)) is str:    # EmailStr would change its case
+    # A string is validated, but is passed on as it is, because EmailStr would change its case.
+    def write_field(value: Any) -> Any:
+        validated = adapter.validate_python(value)
+        if type(validated) is str:
             return value
-        return adapter.dump_python(valid, mode="json", round_trip=True, by_alias=True)
+        return adapter.dump_python(validated, mode="json", round_trip=True, by_alias=True)
 
-    def read(data: Any) -> Any:
-        return data if type(valid := adapter.validate_json(json.dumps(data))) is str else valid
-    return Form(write, read, object, "", similar=object)
+    def read_field(data: Any) -> Any:
+        validated = adapter.validate_json(json.dumps(data))
+        if type(validated) is str:
+            return data
+        return validated
+
+    return Form(write_field, read_field, json_types=object, expected="", similar=object)
 
 
-def keywords_of(kind: type) -> dict[str, str]:
+def _uses_pydantic(annotation: Any) -> bool:
+    """Return whether the annotation or one of its arguments has a schema for pydantic."""
+    for part in (annotation, *typing.get_args(annotation)):
+        if hasattr(part, "__get_pydantic_core_schema__"):
+            return True
+        if getattr(part, "__module__", "").startswith("pydantic_core"):
+            return True
+    return False
+
+
+def constructor_aliases(kind: type) -> dict[str, str]:
     """Return the aliases that the constructor of a pydantic dataclass needs, by field name."""
-    by_alias = getattr(kind, "__pydantic_config__", {}).get("validate_by_alias", True)
-    infos = getattr(kind, "__pydantic_fields__", {}) if by_alias else {}
-    return {name: info.validation_alias for name, info in infos.items()
+    config = getattr(kind, "__pydantic_config__", {})
+    if not config.get("validate_by_alias", True):
+        return {}
+    field_infos = getattr(kind, "__pydantic_fields__", {})
+    return {name: info.validation_alias for name, info in field_infos.items()
             if isinstance(info.validation_alias, str)}
 
 
@@ -74,149 +99,239 @@ def keywords_of(kind: type) -> dict[str, str]:
 
 
 def write(kind: Any, model: Any, place: Place) -> Any:
-    """Return the first JSON form of a model from which the class restores it."""
-    place[0].has_models = True
+    """Return the first dump of the model from which the class `kind` restores it.
+
+    A dump that leaves a field to a default factory is only used if there is no other, because the
+    factory may return another value in the worker.
+    """
+    place[CONVERSION].has_models = True
     errors: list[Exception] = []
-    fits = []
-    for dump in _dumps(model):
-        data = untyped(dump, place)
+    incomplete_dumps = []
+    for dump in _candidate_dumps(model):
+        data = convert_untyped(dump, place)
         try:
-            is_complete = not _has_generated_default(back := _validated(kind, data))
-            if back != model:
-                compare(model, notes.restore(back, notes.find(model, back)), place)
+            received = _validate(kind, data)
+            is_complete = not _has_generated_default(received)
+            if received != model:
+                note = notes.find(model, received)
+                compare(model, notes.restore(received, note), place)
             if is_complete:
                 return data
-            fits.append(data)
+            incomplete_dumps.append(data)
         except Exception as error:      # noqa: BLE001  # user code may raise anything
             errors.append(error)
-    if fits:
-        return fits[0]
-    raise next((error for error in errors[::-1] if isinstance(error, Misfit)), errors[-1])
+    if incomplete_dumps:
+        return incomplete_dumps[0]
+    # Prefer a Misfit, which names the part that would change.
+    misfits = [error for error in errors if isinstance(error, Misfit)]
+    if misfits:
+        raise misfits[-1]
+    raise errors[-1]
 
 
 def _has_generated_default(model: Any) -> bool:
-    """Return whether a factory such as date.today has filled a field that the JSON did not set."""
-    left, seen = [model], set()
-    for each in left:
-        if type(each) in ATOMS or id(each) in seen:
+    """Return whether a factory such as date.today has filled an unset field, at any depth."""
+    all_parts = [model]
+    seen = set()
+    for part in all_parts:      # the list grows during the loop
+        if type(part) in ATOMS or id(part) in seen:
             continue
-        seen.add(id(each))
-        left += parts_of(each)
-        for name in vars(each).keys() - each.model_fields_set if is_model(each) else ():
-            info = type(each).model_fields.get(name)
-            if info and info.default_factory not in (None, list, dict, set):
+        seen.add(id(part))
+        all_parts += parts_of(part)
+        if not is_model(part):
+            continue
+        for unset_name in vars(part).keys() - part.model_fields_set:
+            info = type(part).model_fields.get(unset_name)
+            if info and info.default_factory not in _CONSTANT_FACTORIES:
                 return True
     return False
 
 
-def _dumps(model: Any) -> abc.Iterator[Any]:
-    dump = functools.partial(model.model_dump, mode="json", round_trip=True)
-    for options in ({"by_alias": True}, {}):        # an alias may be only for output
-        yield _rewritten(model, dump(**options)) if _HAS_BACKSLASHES else dump(**options)
-    yield _rewritten(model, dump(by_alias=False), renames=True)
+def _candidate_dumps(model: Any) -> abc.Iterator[Any]:
+    """Yield the dumps that the model's class may accept as input, the preferred dump first."""
+    make_dump = functools.partial(model.model_dump, mode="json", round_trip=True)
+    # The second dump is for models whose aliases are only valid for output.
+    for options in ({"by_alias": True}, {}):
+        dump = make_dump(**options)
+        if _HAS_BACKSLASHES:
+            dump = _DumpRewriter().rewrite(model, dump)
+        yield dump
+    yield _DumpRewriter(uses_input_aliases=True).rewrite(model, make_dump(by_alias=False))
     # pydantic does not validate defaults, so it may refuse them as input, as in `name: str = None`.
-    yield _rewritten(model, dump(by_alias=False), renames=True, omits=True)
+    rewriter = _DumpRewriter(uses_input_aliases=True, omits_defaults=True)
+    yield rewriter.rewrite(model, make_dump(by_alias=False))
 
 
-def _rewritten(value: Any, data: Any, renames: bool = False, omits: bool = False) -> Any:
-    """Return a value's dump with forward slashes in paths. `renames` moves fields to their
-    validation aliases, and `omits` leaves out unset fields that have a fixed default."""
-    inner = functools.partial(_rewritten, renames=renames, omits=omits)
-    if isinstance(value, PurePath) and data == str(value):
-        return value.as_posix()
-    if is_root_model(value):
-        return inner(value.root, data)
-    if type(data) is list and isinstance(value, list | tuple | deque | abc.Set):
-        return list(map(inner, value, data)) if len(value) == len(data) else data
-    if type(data) is not dict:
-        return data
-    if isinstance(value, abc.Mapping) and len(value) == len(data):
-        return dict(zip(map(inner, value, data), map(inner, value.values(), data.values())))
-    parts, found = fields_of(value), dict[str, Any]()
-    infos = getattr(type(value), "model_fields" if is_model(value) else "__pydantic_fields__", {})
-    names = {} if renames else {info.serialization_alias: name for name, info in infos.items()}
-    for key, item in data.items():
-        name = names.get(key) or key
-        info, part = infos.get(name), parts.get(name)
-        if not (omits and info and name not in getattr(value, "model_fields_set", ())
-                and part == info.default):
-            alias = renames and info and info.validation_alias or key
-            alias = getattr(alias, "choices", [alias])[0]
-            _put(found, getattr(alias, "path", [alias]), inner(part, item))
-    return found
+class _DumpRewriter:
+    """Gives the paths in a dump forward slashes, and optionally moves or omits fields."""
+
+    def __init__(self, *, uses_input_aliases: bool = False, omits_defaults: bool = False):
+        # Move each field from its name to its validation alias.
+        self._uses_input_aliases = uses_input_aliases
+        # Omit each field that is unset and equals its default.
+        self._omits_defaults = omits_defaults
+
+    def rewrite(self, value: Any, dump: Any) -> Any:
+        """Return the new dump of a value. Parts that do not mirror the value stay as they are."""
+        if isinstance(value, PurePath) and dump == str(value):
+            return value.as_posix()
+        if is_root_model(value):
+            return self.rewrite(value.root, dump)
+        if type(dump) is list and isinstance(value, list | tuple | deque | abc.Set):
+            if len(value) != len(dump):
+                return dump
+            return [self.rewrite(item, dumped_item) for item, dumped_item in zip(value, dump)]
+        if type(dump) is not dict:
+            return dump
+        if isinstance(value, abc.Mapping) and len(value) == len(dump):
+            new_keys = map(self.rewrite, value, dump)
+            new_values = map(self.rewrite, value.values(), dump.values())
+            return dict(zip(new_keys, new_values))
+        return self._rewrite_fields(value, dump)
+
+    def _rewrite_fields(self, value: Any, dump: dict[str, Any]) -> dict[str, Any]:
+        fields = fields_of(value)
+        if is_model(value):
+            field_infos = getattr(type(value), "model_fields", {})
+        else:
+            field_infos = getattr(type(value), "__pydantic_fields__", {})
+        names_by_alias = {}
+        if not self._uses_input_aliases:        # otherwise, the dump has no aliases
+            names_by_alias = {info.serialization_alias: name for name, info in field_infos.items()}
+
+        new_dump: dict[str, Any] = {}
+        for key, dumped_field in dump.items():
+            name = names_by_alias.get(key) or key
+            info = field_infos.get(name)
+            field = fields.get(name)
+            if self._omits_defaults and info:
+                is_unset = name not in getattr(value, "model_fields_set", ())
+                if is_unset and field == info.default:
+                    continue
+            path = [key]
+            if self._uses_input_aliases and info and info.validation_alias:
+                path = _alias_path(info.validation_alias)
+            _put(new_dump, path, self.rewrite(field, dumped_field))
+        return new_dump
 
 
-def _put(data: Any, path: list[Any], item: Any) -> Any:
-    """Return the data with an item at the keys and indexes of an AliasPath."""
+def _alias_path(alias: Any) -> list[Any]:
+    """Return the keys and indexes of a validation alias: a str, AliasPath or AliasChoices."""
+    if hasattr(alias, "choices"):
+        alias = alias.choices[0]
+    return getattr(alias, "path", [alias])
+
+
+def _put(container: Any, path: list[Any], item: Any) -> Any:
+    """Store an item at a path of keys and indexes, and return the container.
+
+    Missing containers are created, and a list that is too short is filled with None.
+    """
     if not path:
         return item
-    if isinstance(key := path[0], int):
-        data = data or []
-        data += [None] * (max(key + 1, -key) - len(data))
+    key, *rest = path
+    if isinstance(key, int):
+        container = container or []
+        needed_length = max(key + 1, -key)      # the index may be negative
+        container += [None] * (needed_length - len(container))
     else:
-        (data := {} if data is None else data).setdefault(key)
-    data[key] = _put(data[key], path[1:], item)
-    return data
+        if container is None:
+            container = {}
+        container.setdefault(key, None)
+    container[key] = _put(container[key], rest, item)
+    return container
 
 
 # --- reading
 
 
-def _validated(kind: Any, data: Any) -> Any:
-    # Only from text does a strict model accept a UUID or a date.
-    return kind.model_validate_json(json.dumps(data))
-
-
-def read(kind: Any, adapts: bool, skips_unknown: bool, data: Any, place: Place) -> Any:
-    """Return the model. With `adapts`, it may have parts in the forms of other languages."""
-    untyped(data, place)        # checks the limits
+def read(kind: Any, mode: Mode, data: Any, place: Place) -> Any:
+    """Return a model of the class `kind`. The extended rules also accept some foreign forms."""
+    convert_untyped(data, place)        # checks JSON's limits
     try:
-        model = _validated(kind, data)
+        model = _validate(kind, data)
     except ValueError as error:
-        errors: list[Any] = getattr(error, "errors", list)() if adapts else []
-        if not (found := errors and _adapted(data, errors, 0, skips_unknown)):
+        if not mode.extended or not hasattr(error, "errors"):
             raise
-        place[0].adaptations += found[0]
-        model = _validated(kind, data := found[1])
+        repair = _repair(data, error.errors(), level=0, skips_unknown=mode.skips_unknown)
+        if repair is None:
+            raise
+        adaptations, data = repair
+        place[CONVERSION].adaptations += adaptations
+        model = _validate(kind, data)
     if has_number(data):
-        # pydantic reads a JSON number as a float. From Python data, it takes a Number's digits.
+        # From JSON, pydantic reads a number as a float. From Python data, it takes all the digits
+        # of a Number. So read the data in that way too, and copy the digits of the decimals.
         with contextlib.suppress(ValueError, TypeError):
-            exact = kind.model_validate(copy.deepcopy(data), strict=False)
-            notes.restore(model, notes.find(exact, model, notes.is_close))
+            exact_model = kind.model_validate(copy.deepcopy(data), strict=False)
+            notes.restore(model, notes.find(exact_model, model, notes.is_same_float))
     return model
 
 
-def _adapted(data: Any, errors: list[Any], level: int,
-             skips_unknown: bool) -> tuple[int, Any] | None:
-    """Return the number of changes and the changed data, if they remove all these validation
-    errors. The first `level` keys of each error's location lead to `data`."""
-    by_key = defaultdict(list)
+def _validate(kind: Any, data: Any) -> Any:
+    # A strict model accepts a string for a UUID or a date only if it reads JSON text.
+    return kind.model_validate_json(json.dumps(data))
+
+
+def _repair(data: Any, errors: list[Any], level: int, skips_unknown: bool) -> Fit | None:
+    """Change a copy of the data so that pydantic's validation errors no longer apply.
+
+    Returns the number of changes and the copy, or None if an error cannot be repaired. An error's
+    "loc" is a path of keys, whose first `level` keys lead to `data`.
+    """
+    errors_by_key = defaultdict(list)
     for error in errors:
         if len(error["loc"]) == level:
-            return _replacement(data, error["type"])
-        by_key[error["loc"][level]].append(error)
-    keys = data if type(data) is dict else range(len(data) if type(data) is list else 0)
-    if not any(key in keys for key in by_key):      # they name the members of a union
-        fits = sorted(filter(None, (_adapted(data, some, level + 1, skips_unknown)
-                                    for some in by_key.values())), key=lambda fit: fit[0])
-        return fits[0] if fits and all(fit[0] > fits[0][0] or fit == fits[0]
-                                       for fit in fits[1:]) else None
-    count, data = 0, data.copy()
-    for key, some in by_key.items():
-        if key not in keys:
-            return None
-        if skips_unknown and some[0]["type"] in _UNKNOWN_FIELD and not some[0]["loc"][level + 1:]:
-            count += 1
-            del data[key]
-        elif found := _adapted(data[key], some, level + 1, skips_unknown):
-            count, data[key] = count + found[0], found[1]
-        else:
-            return None
-    return count, data
+            return _replace_foreign_form(data, error["type"])
+        errors_by_key[error["loc"][level]].append(error)
+
+    keys_of_data: abc.Container[Any] = ()
+    if type(data) is dict:
+        keys_of_data = data
+    elif type(data) is list:
+        keys_of_data = range(len(data))
+    if any(key in keys_of_data for key in errors_by_key):
+        return _repair_parts(data, keys_of_data, errors_by_key, level, skips_unknown)
+
+    # The keys of the errors are not in the data, so they name the members of a union.
+    repairs = []
+    for member_errors in errors_by_key.values():
+        repair = _repair(data, member_errors, level + 1, skips_unknown)
+        if repair is not None:
+            repairs.append(repair)
+    if not repairs:
+        return None
+    return unambiguous_best(repairs)
 
 
-def _replacement(data: Any, error: str) -> tuple[int, Any] | None:
-    if error == "time_delta_parsing":
+def _repair_parts(data: Any, keys_of_data: abc.Container[Any], errors_by_key: dict[Any, list[Any]],
+                  level: int, skips_unknown: bool) -> Fit | None:
+    """Repair each item of a dict or list that has errors. The result is that of `_repair`."""
+    changes = 0
+    repaired = data.copy()
+    for key, errors in errors_by_key.items():
+        if key not in keys_of_data:
+            return None
+        first_error = errors[0]
+        is_about_key = len(first_error["loc"]) == level + 1
+        if skips_unknown and is_about_key and first_error["type"] in _UNKNOWN_FIELD_ERRORS:
+            changes += 1
+            del repaired[key]
+            continue
+        repair = _repair(repaired[key], errors, level + 1, skips_unknown)
+        if repair is None:
+            return None
+        part_changes, repaired[key] = repair
+        changes += part_changes
+    return changes, repaired
+
+
+def _replace_foreign_form(data: Any, error_type: str) -> Fit | None:
+    """Replace a foreign duration or empty value, as one change. Return None for other data."""
+    if error_type == "time_delta_parsing":
+        form = FORMS[timedelta]
         with contextlib.suppress(TypeError, ValueError, OverflowError):
-            return 1, FORMS[timedelta].write(FORMS[timedelta].read_other(data))
-    return (1, _EMPTY[error]) if error in _EMPTY and data in (None, [], {}) else None
+            return 1, form.write(form.read_foreign(data))
+    if error_type in _EMPTY_VALUES and data in (None, [], {}):
+        return 1, _EMPTY_VALUES[error_type]
+    return None

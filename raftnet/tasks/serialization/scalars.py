@@ -1,4 +1,8 @@
-"""The JSON forms of single values: numbers, times, paths and bytes (docs/values.md)."""
+"""The JSON forms of single values: numbers, times, paths and bytes (docs/values.md).
+
+raftnet writes one form for each class. A *foreign* form is one that programs in other languages
+write, and that raftnet only reads.
+"""
 
 import base64
 import json
@@ -13,12 +17,21 @@ from typing import Any, NamedTuple
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
-_DURATION = re.compile(r"(-?)P(?=.)(?:(\d+)D)?(?:T(?=.)(?:(\d+)H)?(?:(\d+)M)?(?:([\d.]+)S)?)?")
-# ISO 8601, and .NET's TimeSpan. The groups are the sign, weeks, days, hours, minutes and seconds.
-_OTHER_DURATIONS = (
-    r"([-+]?)P(?=.)(?:0Y)?(?:0M)?(?:#W)?(?:#D)?(?:T(?=.)(?:#H)?(?:#M)?(?:#S)?)?".replace(
-        "#", r"([-+]?\d{1,20}(?:[.,]\d{1,20})?)"),
-    r"(-?)()(?:(\d{1,9})\.)?(\d{1,9}):([0-5]\d):([0-5]\d(?:\.\d{1,20})?)")
+
+class Form(NamedTuple):
+    """How the instances of a class are written and read."""
+
+    write: Callable[[Any], Any]
+    read: Callable[[Any], Any]
+    json_types: Any = str           # the classes of the JSON that `read` takes, for isinstance
+    expected: str = "a string"      # describes that JSON in errors; may be empty
+    # A function that reads the foreign forms, or None. It may raise any exception.
+    read_foreign: Any = None
+    # Further classes whose instances `write` takes by the extended rules, for isinstance.
+    similar: Any = ()
+
+
+# --- numbers
 
 
 class Number(float):
@@ -30,34 +43,51 @@ class Number(float):
         return self.text
 
 
-def parse_float(text: str) -> float:
-    """The `parse_float` of a JSON decoder whose numbers may become a Decimal or an int."""
-    if repr(value := float(text)) != text:
-        value = Number(value)
-        value.text = text
-    return value
-
-
 def loads(text: str | bytes) -> Any:
     """Parse JSON, and keep the digits of its numbers."""
     return json.loads(text, parse_float=parse_float)
 
 
+def parse_float(text: str) -> float:
+    """Return a float, or a Number if a float would change the digits.
+
+    A JSON decoder needs this function if its numbers may later become a Decimal or an int.
+    """
+    value = float(text)
+    if repr(value) == text:
+        return value
+    number = Number(value)
+    number.text = text
+    return number
+
+
 def has_number(data: Any) -> bool:
-    """Return whether writing this parsed JSON again would change the digits of a number."""
-    left = [data]
-    for each in left:
-        left += each.values() if type(each) is dict else each if type(each) is list else ()
-    return Number in map(type, left)
+    """Return whether parsed JSON contains a Number, whose digits `json.dumps` would change."""
+    all_parts = [data]
+    for part in all_parts:      # the list grows during the loop
+        kind = type(part)
+        if kind is dict:
+            all_parts += part.values()
+        elif kind is list:
+            all_parts += part
+        elif kind is Number:
+            return True
+    return False
 
 
 def whole_number(data: Any) -> int:
     """Read a number such as 2.0 or 1e+21. Raises ValueError or ArithmeticError."""
-    if isinstance(data, float) and data.is_integer():       # so its exponent is small
+    # is_integer() is false for infinity, so only a zero can pass with a huge exponent.
+    if isinstance(data, float) and data.is_integer():
         exact = Decimal(str(data))
+        if exact.is_zero():
+            return 0
         if exact == exact.to_integral_value():
-            return int(exact or 0)
+            return int(exact)
     raise ValueError("it is not a whole number")
+
+
+# --- dates and times
 
 
 def _write_date(value: date) -> str:
@@ -66,117 +96,194 @@ def _write_date(value: date) -> str:
     return date.isoformat(value)
 
 
-def _write_zoned(value: datetime | time) -> str:
-    zone = getattr(value.tzinfo, "key", None)       # the suffix of RFC 9557
-    if isinstance(value, time) and value.tzinfo and not zone and value.utcoffset() is None:
+def _write_with_zone(value: datetime | time) -> str:
+    """Return ISO 8601, with the name of the zone in brackets as in RFC 9557."""
+    zone_name = getattr(value.tzinfo, "key", None)
+    if zone_name:
+        return f"{value.isoformat()}[{zone_name}]"
+    if isinstance(value, time) and value.tzinfo and value.utcoffset() is None:
         raise ValueError("its zone has no name, so use a ZoneInfo")
-    return value.isoformat() + (f"[{zone}]" if zone else "")
-
-
-def in_zone(value: Any, name: str) -> Any:
-    """Give a datetime or time this zone. It keeps its clock time, unless its offset disagrees."""
-    local = value.replace(tzinfo=ZoneInfo(name))
-    return local if value.utcoffset() in (None, local.utcoffset()) else value.astimezone(
-        local.tzinfo)
+    return value.isoformat()
 
 
 def _read_datetime(data: str) -> datetime:
-    text, _, name = data.removesuffix("]").partition("[")
+    text, _, zone_name = data.removesuffix("]").partition("[")
     if len(text) <= len("2030-01-31"):
         raise ValueError("it has no time of day")
-    return in_zone(datetime.fromisoformat(text), name) if name else datetime.fromisoformat(text)
+    value = datetime.fromisoformat(text)
+    if zone_name:
+        return in_zone(value, zone_name)
+    return value
 
 
 def _read_time(data: str) -> time:
-    text, _, name = data.removesuffix("]").partition("[")
+    text, _, zone_name = data.removesuffix("]").partition("[")
     if text[2:3] != ":":        # fromisoformat reads the month "2030-01" as 20:30 with an offset
         raise ValueError("it does not start with HH:MM")
-    return in_zone(time.fromisoformat(text), name) if name else time.fromisoformat(text)
+    value = time.fromisoformat(text)
+    if zone_name:
+        return in_zone(value, zone_name)
+    return value
 
 
-def _from_array(kind: type, least: int, most: int, data: Any) -> Any:
-    """Read Jackson's [2030, 1, 31, 7, 30]. After `most` numbers, it may add a fraction, which is in
-    nanoseconds or in milliseconds."""
-    fraction = data[most:]
-    if len(data) < least or set(map(type, data)) != {int} or any(0 < n < 1000 for n in fraction):
+def in_zone(value: Any, zone_name: str) -> Any:
+    """Return a datetime or time in the named zone.
+
+    The result has the same clock time, unless the value has an offset that differs from the zone's.
+    In that case, the result is the same instant.
+    """
+    same_clock_time = value.replace(tzinfo=ZoneInfo(zone_name))
+    if value.utcoffset() in (None, same_clock_time.utcoffset()):
+        return same_clock_time
+    return value.astimezone(same_clock_time.tzinfo)
+
+
+def _read_time_array(kind: type, data: Any, *, fields_min: int, fields_max: int) -> Any:
+    """Read a date, time or datetime from an array as Jackson writes it: [2030, 1, 31, 7, 30].
+
+    A fraction of a second may follow the last field. Jackson writes it in nanoseconds or in
+    milliseconds, so a fraction that could be either is refused.
+    """
+    fields = data[:fields_max]
+    fraction = data[fields_max:]        # empty, or one number
+    is_well_formed = len(data) >= fields_min and all(type(number) is int for number in data)
+    if not is_well_formed or any(0 < number < 1000 for number in fraction):
         raise ValueError("its meaning is not certain")
-    return kind(*data[:most], *(nanoseconds // 1000 for nanoseconds in fraction))
+    microseconds = [nanoseconds // 1000 for nanoseconds in fraction]
+    return kind(*fields, *microseconds)
+
+
+# --- durations
+
+_MICROSECONDS_PER_SECOND = 10 ** 6
+# The part of ISO 8601 that the basic rules read. The groups are the sign, days, hours, minutes and
+# seconds. Each (?=.) requires that something follows the letter before it.
+_DURATION = re.compile(r"(-?)P(?=.)(?:(\d+)D)?(?:T(?=.)(?:(\d+)H)?(?:(\d+)M)?(?:([\d.]+)S)?)?")
+
+# The groups of both foreign patterns are the sign, weeks, days, hours, minutes and seconds.
+_SECONDS_PER_UNIT = (604_800, 86_400, 3600, 60, 1)
+_AMOUNT = r"([-+]?\d{1,20}(?:[.,]\d{1,20})?)"
+_ISO_DURATION = (rf"([-+]?)P(?=.)(?:0Y)?(?:0M)?(?:{_AMOUNT}W)?(?:{_AMOUNT}D)?"
+                 rf"(?:T(?=.)(?:{_AMOUNT}H)?(?:{_AMOUNT}M)?(?:{_AMOUNT}S)?)?")
+# .NET's TimeSpan, such as "1.00:01:30". Its group for the weeks is always empty.
+_TIME_SPAN = r"(-?)()(?:(\d{1,9})\.)?(\d{1,9}):([0-5]\d):([0-5]\d(?:\.\d{1,20})?)"
 
 
 def _write_timedelta(value: timedelta) -> str:
-    total = timedelta.__floordiv__(value, timedelta.resolution)
-    seconds, micros = divmod(abs(total), 10 ** 6)
-    return f"{'-' * (total < 0)}PT{seconds}{f'.{micros:06}'.rstrip('.0')}S"
+    """Return an ISO 8601 duration in seconds, such as "PT90S" or "-PT0.5S"."""
+    total_microseconds = timedelta.__floordiv__(value, timedelta.resolution)
+    seconds, microseconds = divmod(abs(total_microseconds), _MICROSECONDS_PER_SECOND)
+    sign = "-" if total_microseconds < 0 else ""
+    fraction = f".{microseconds:06}".rstrip(".0")       # empty for whole seconds
+    return f"{sign}PT{seconds}{fraction}S"
 
 
 def _read_timedelta(data: Any) -> timedelta:
     if type(data) in (int, float, Number):
         return timedelta(seconds=data)
-    if not (match := _DURATION.fullmatch(data)):
+    match = _DURATION.fullmatch(data)
+    if not match:
         raise ValueError("it is not a duration of a fixed length")
     sign, days, hours, minutes, seconds = match.groups("0")
-    whole, _, fraction = seconds.partition(".")
-    value = timedelta(int(days), int(whole), int(f"{fraction:0<6.6}"), 0, int(minutes), int(hours))
-    return -value if sign else value
-
-
-def _other_timedelta(data: str) -> timedelta:
-    (match,) = filter(None, (re.fullmatch(pattern, data) for pattern in _OTHER_DURATIONS))
-    sign, *amounts = match.groups()
-    seconds = sum(Fraction(amount.replace(",", ".")) * unit for amount, unit
-                  in zip(amounts, (604_800, 86_400, 3600, 60, 1), strict=True) if amount)
-    return timedelta(microseconds=int(seconds * 10 ** 6) * (-1 if sign == "-" else 1))
-
-
-def _other_bytes(data: Any) -> bytes:
-    if data is None:        # Go's nil slice
-        return b""
-    if type(data) is dict and data.keys() == {"type", "data"} and data["type"] == "Buffer":
-        data = data["data"]
-    if type(data) is list and all(type(each) is int and -128 <= each < 256 for each in data):
-        return bytes(each % 256 for each in data)       # Java's bytes have a sign
-    text = data.replace("\r", "").replace("\n", "")
-    value = base64.b64decode(text + "=" * (-len(text) % 4), b"-_", validate=True)
-    if text.rstrip("=").encode() not in (
-            base64.b64encode(value, letters).rstrip(b"=") for letters in (b"+/", b"-_")):
-        raise ValueError("no encoder writes this, so it is probably plain text")
+    whole_seconds, _, fraction = seconds.partition(".")
+    microseconds = fraction[:6].ljust(6, "0")
+    milliseconds = 0
+    # Positional arguments are faster than keywords.
+    value = timedelta(int(days), int(whole_seconds), int(microseconds), milliseconds, int(minutes),
+                      int(hours))
+    if sign:
+        return -value
     return value
 
 
-class Form(NamedTuple):
-    """How a class is written and read. `read` gets JSON of the types `json_types`, which `expected`
-    describes for errors. `read_other` reads the forms of other languages, or raises any exception.
-    `write` also accepts instances of `similar`."""
+def _read_foreign_timedelta(data: str) -> timedelta:
+    match = re.fullmatch(_ISO_DURATION, data) or re.fullmatch(_TIME_SPAN, data)
+    if not match:
+        raise ValueError("it is not a duration of a fixed length")
+    sign, *amounts = match.groups()
+    seconds: Fraction | int = 0
+    for amount, unit_seconds in zip(amounts, _SECONDS_PER_UNIT, strict=True):
+        if amount:
+            seconds += Fraction(amount.replace(",", ".")) * unit_seconds
+    microseconds = int(seconds * _MICROSECONDS_PER_SECOND)
+    if sign == "-":
+        microseconds = -microseconds
+    return timedelta(microseconds=microseconds)
 
-    write: Callable[[Any], Any]
-    read: Callable[[Any], Any]
-    json_types: Any = str
-    expected: str = "a string"
-    read_other: Any = None
-    similar: Any = ()
+
+# --- bytes
 
 
+def _read_foreign_bytes(data: Any) -> bytes:
+    if data is None:        # Go's nil slice
+        return b""
+    if type(data) is dict and data.keys() == {"type", "data"} and data["type"] == "Buffer":
+        data = data["data"]     # a Buffer of Node.js
+    if type(data) is list and all(type(byte) is int and -128 <= byte < 256 for byte in data):
+        return bytes(byte % 256 for byte in data)       # Java's bytes have a sign
+    return _read_foreign_base64(data)
+
+
+def _read_foreign_base64(data: str) -> bytes:
+    """Read base64 that may be wrapped into lines, unpadded or URL-safe."""
+    text = data.replace("\r", "").replace("\n", "")
+    padding = "=" * (-len(text) % 4)
+    value = base64.b64decode(text + padding, altchars=b"-_", validate=True)
+    unpadded = text.rstrip("=").encode()
+    for altchars in (b"+/", b"-_"):
+        if unpadded == base64.b64encode(value, altchars).rstrip(b"="):
+            return value
+    raise ValueError("no encoder writes this, so it is probably plain text")
+
+
+# --- the forms by class
+
+# The classes that the basic rules know. `values.add_handle` adds to them.
 FORMS: dict[type, Form] = {
-    UUID: Form(UUID.__str__, UUID, str, "a string of 32 hex digits, with or without hyphens"),
-    Path: Form(PurePath.as_posix, Path),
-    Decimal: Form(Decimal.__str__, lambda data: Decimal(str(data)), str | int | float,
-                  'a number, or a string such as "19.90"'),
-    datetime: Form(_write_zoned, _read_datetime, str, 'a string such as "2030-01-31T07:30:00Z"',
-                   partial(_from_array, datetime, 5, 6)),
-    date: Form(_write_date, date.fromisoformat, str, 'a string such as "2030-01-31"',
-               partial(_from_array, date, 3, 3)),
-    timedelta: Form(_write_timedelta, _read_timedelta, str | int | float,
-                    'seconds, or an ISO 8601 duration such as "PT90S"', _other_timedelta),
-    bytes: Form(lambda value: base64.b64encode(value).decode(),
-                lambda data: base64.b64decode(data, validate=True), str, "a base64 string",
-                _other_bytes, bytearray | memoryview)}
+    UUID: Form(
+        write=UUID.__str__,
+        read=UUID,
+        expected="a string of 32 hex digits, with or without hyphens"),
+    Path: Form(
+        write=PurePath.as_posix,
+        read=Path),
+    Decimal: Form(
+        write=Decimal.__str__,
+        read=lambda data: Decimal(str(data)),
+        json_types=str | int | float,
+        expected='a number, or a string such as "19.90"'),
+    datetime: Form(
+        write=_write_with_zone,
+        read=_read_datetime,
+        expected='a string such as "2030-01-31T07:30:00Z"',
+        read_foreign=partial(_read_time_array, datetime, fields_min=5, fields_max=6)),
+    date: Form(
+        write=_write_date,
+        read=date.fromisoformat,
+        expected='a string such as "2030-01-31"',
+        read_foreign=partial(_read_time_array, date, fields_min=3, fields_max=3)),
+    timedelta: Form(
+        write=_write_timedelta,
+        read=_read_timedelta,
+        json_types=str | int | float,
+        expected='seconds, or an ISO 8601 duration such as "PT90S"',
+        read_foreign=_read_foreign_timedelta),
+    bytes: Form(
+        write=lambda value: base64.b64encode(value).decode(),
+        read=lambda data: base64.b64decode(data, validate=True),
+        expected="a base64 string",
+        read_foreign=_read_foreign_bytes,
+        similar=bytearray | memoryview),
+}
 
 
 def extended_form(kind: type) -> Form | None:
-    """Return the form of a class that the basic rules do not know, if it has one."""
+    """Return the form of a class that only the extended rules know, or None."""
     if kind is time:
-        return Form(_write_zoned, _read_time, str, 'a string such as "07:30:00"',
-                    partial(_from_array, time, 2, 3))
+        return Form(write=_write_with_zone, read=_read_time, expected='a string such as "07:30:00"',
+                    read_foreign=partial(_read_time_array, time, fields_min=2, fields_max=3))
     if issubclass(kind, PurePath):
-        return Form(PurePath.as_posix, kind)
-    return Form(str, kind) if kind is ZoneInfo or kind.__module__ == "ipaddress" else None
+        return Form(write=PurePath.as_posix, read=kind)
+    if kind is ZoneInfo or kind.__module__ == "ipaddress":
+        return Form(write=str, read=kind)
+    return None

@@ -1,4 +1,9 @@
-"""Converts the arguments and the result of a function by its annotations."""
+"""Converts the arguments and the result of a function by its annotations.
+
+A *matching* names the parameter of each positional argument of a call. The *direct* matching is the
+one by Python's own rules. A function with a decorator may have others (`wrappers.py`). A *plan* has
+the converters of a call's arguments for one matching.
+"""
 
 import contextlib
 import functools
@@ -6,69 +11,87 @@ import inspect
 import sys
 import typing
 from collections import abc
+from inspect import Parameter
 from types import FunctionType, NoneType
 from typing import Any, NamedTuple
 
 from raftnet.tasks.serialization import converters, hints, wrappers
-from raftnet.tasks.serialization.converters import Mode
+from raftnet.tasks.serialization.conversion import Mode
 from raftnet.tasks.serialization.notes import Note
-from raftnet.tasks.serialization.roundtrip import HANDLES, untyped
+from raftnet.tasks.serialization.plainjson import convert_untyped
+from raftnet.tasks.serialization.roundtrip import HANDLES
 from raftnet.tasks.serialization.values import (
     READING,
     READING_STORED,
     WRITING,
-    Converter,
-    converter,
+    ValueConverter,
+    value_converter,
 )
+from raftnet.tasks.serialization.wrappers import Matching
 
 Arguments = tuple[list[Any], dict[str, Any]]
 # The option of `using` that a caller probably means by an unknown keyword.
-_OPTIONS = {"countdown": "delay", "eta": "at", "expires": "ttl"} | {
-    name: name for name in ("queue", "priority", "ttl", "keep", "delay", "at", "group", "dedup")}
+_INTENDED_OPTIONS = {
+    "countdown": "delay", "eta": "at", "expires": "ttl", "queue": "queue", "priority": "priority",
+    "ttl": "ttl", "keep": "keep", "delay": "delay", "at": "at", "group": "group", "dedup": "dedup"}
 
 
 class _Plan(NamedTuple):
-    """The converters of a call, by position or keyword. `matching` is None unless a wrapper has to
-    change the call. The plan with the least `doubt` is the likeliest."""
+    """How to convert the arguments of a call."""
 
-    converters: list[tuple[Any, Converter]]
-    matching: wrappers.Matching | None = None
-    doubt: int = 0
+    # The position or keyword of each argument, with its converter.
+    converters: list[tuple[Any, ValueConverter]]
+    matching: Matching | None       # None for the direct matching
+    doubt: int                      # the plan with the least doubt is the likeliest
 
     def apply(self, args: Any, kwargs: Any, notes: Note) -> Arguments:
-        """Convert the arguments. A writer adds to the notes, and a reader uses them."""
-        by_position, by_name = [], {}
+        """Return the converted arguments. Writing adds to the notes, and reading uses them."""
+        new_args = []
+        new_kwargs = {}
         for key, convert in self.converters:
-            note = notes.get(_note_name(key), {}) if notes else {}
-            if type(key) is int:
-                by_position.append(convert(args[key], note))
+            if notes:
+                note = notes.get(_note_name(key), {})
             else:
-                by_name[key] = convert(kwargs[key], note)
+                note = {}
+            if type(key) is int:
+                new_args.append(convert(args[key], note))
+            else:
+                new_kwargs[key] = convert(kwargs[key], note)
             if note:
                 notes[_note_name(key)] = note
-        return by_position, by_name
+        return new_args, new_kwargs
 
 
 def _note_name(key: int | str) -> str:
-    return f"{'args' if type(key) is int else 'kwargs'}.{key}"
+    """Return the name of an argument's note, given the argument's position or keyword."""
+    if type(key) is int:
+        return f"args.{key}"
+    return f"kwargs.{key}"
 
 
 class Signature:
-    """Each annotation is resolved at its first use, when forward references have been defined."""
+    """Converts the arguments and the result of one function. `name` names it in errors.
+
+    Each annotation is resolved at its first use, when forward references have been defined.
+    """
 
     def __init__(self, function: abc.Callable[..., Any], name: str):
-        self._function, self.name = function, name
-        self._plans = functools.lru_cache(256)(self._make_plans)
-        self._result = functools.cache(lambda writing: converter(
-            result_annotation(function), f"the result of {name}",
-            WRITING if writing else READING_STORED))
+        self._function = function
+        self.name = name
+        self._plans = functools.lru_cache(maxsize=256)(self._make_plans)
+        self._result_converter = functools.cache(self._make_result_converter)
 
     def encode_arguments(self, args: abc.Sequence[Any], kwargs: abc.Mapping[str, Any],
                          notes: Note | None = None) -> Arguments:
-        """Return the arguments as JSON, and add to `notes` what it omits. Raises TypeError if they
-        would not arrive as they are."""
-        notes, errors = {} if notes is None else notes, []
-        for plan in self._plans(True, len(args), *kwargs):
+        """Return the arguments as JSON, and add the facts that the JSON omits to `notes`.
+
+        The likeliest plan that fits is used. Raises TypeError if the arguments would not arrive
+        as they are.
+        """
+        if notes is None:
+            notes = {}
+        errors = []
+        for plan in self._plans(WRITING, len(args), *kwargs):
             try:
                 if plan.matching:
                     notes["parameters"] = plan.matching
@@ -80,132 +103,222 @@ class Signature:
 
     def decode_arguments(self, args: list[Any], kwargs: dict[str, Any],
                          notes: Note | None = None) -> Arguments:
-        """Return the arguments that this JSON stands for; raise TypeError if they do not fit."""
-        plans, notes = self._plans(False, len(args), *kwargs), notes or {}
+        """Return the arguments that the JSON stands for. Raises TypeError if they do not fit."""
+        plans = self._plans(READING, len(args), *kwargs)
+        notes = notes or {}
         if len(plans) == 1:
             return plans[0].apply(args, kwargs, notes)
-        named = [plan for plan in plans if plan.matching == notes.get("parameters", ...)]
-        fits, errors = [], []
-        for plan in named or [plan for plan in plans if plan.doubt == plans[0].doubt]:
+
+        results = []
+        errors = []
+        for plan in _plans_to_try(plans, notes):
             try:
-                fits.append(plan.apply(args, kwargs, notes))
-                if plan.matching is None:
+                results.append(plan.apply(args, kwargs, notes))
+                if plan.matching is None:       # the direct matching wins over the later plans
                     break
             except TypeError as error:
                 errors.append(error)
-        if not fits:
+        if not results:
             raise errors[0]
-        if any(fit != fits[0] for fit in fits[1:]):
+        if any(result != results[0] for result in results[1:]):
             raise TypeError(f"the args of {self.name} fit several parameters, because its "
                             "decorator supplies one of them; send them by name, in kwargs")
-        return fits[0]
+        return results[0]
 
     def encode_result(self, value: Any, note: Note | None = None) -> Any:
-        return self._result(True)(value, note)
+        return self._result_converter(WRITING)(value, note)
 
     def decode_result(self, data: Any) -> Any:
-        return self._result(False)(data, None)
+        return self._result_converter(READING_STORED)(data, None)       # a result has no note
 
     def unresolved(self) -> list[str]:
         """Return the reasons why annotations cannot be evaluated, also in the fields of records."""
         problems: list[str] = []
         with contextlib.suppress(TypeError, ValueError):    # a builtin without a signature
             signature = hints.signature_of(self._function)
-            for hint in (*(each.annotation for each in signature.parameters.values()),
-                         signature.return_annotation):
-                hints.check_fields(_resolved(self._function, hint, problems), problems,
-                                   HANDLES.values())
+            annotations = [parameter.annotation for parameter in signature.parameters.values()]
+            annotations.append(signature.return_annotation)
+            for annotation in annotations:
+                resolved = _resolve(self._function, annotation, problems)
+                hints.check_fields(resolved, problems, skipped=HANDLES.values())
         return list(dict.fromkeys(problems))
 
-    def _make_plans(self, writing: bool, count: int, *keywords: str) -> list[_Plan]:
-        """Return the plans for `count` positional arguments and these keywords, likeliest first."""
-        signature, mode = hints.signature_of(self._function), WRITING if writing else READING
-        found, errors, direct = list[Any](), [], None
+    def _make_result_converter(self, mode: Mode) -> ValueConverter:
+        annotation = result_annotation(self._function)
+        return value_converter(annotation, f"the result of {self.name}", mode)
+
+    def _make_plans(self, mode: Mode, arg_count: int, *keywords: str) -> list[_Plan]:
+        """Return the plans for a call with these arguments, the likeliest first.
+
+        Raises TypeError if the function cannot take the call.
+        """
+        signature = hints.signature_of(self._function)
+        matchings = []
+        errors = []
+        direct = None
         try:
-            bound = signature.bind(*range(count), **dict.fromkeys(keywords)).arguments
-            direct = [name for name, keys in bound.items()
-                      for key in (keys if type(keys) is tuple else [keys]) if type(key) is int]
-            found.append(direct)
+            direct = _direct_matching(signature, arg_count, keywords)
+            matchings.append(direct)
         except TypeError as error:
             errors.append(error)
         try:
-            found += [names for names in wrappers.matchings(self._function, count, keywords)
-                      if names != direct]
+            for matching in wrappers.matchings(self._function, arg_count, keywords):
+                if matching != direct:
+                    matchings.append(matching)
         except TypeError as error:
             errors.append(error)
-        if plans := [_Plan(self._converters(signature, mode, names, keywords),
-                           None if names is direct else names,
-                           self._doubt(signature, {*names, *keywords}) if found[1:] else 0)
-                     for names in found]:
-            return sorted(plans, key=lambda plan: plan.doubt)
-        option = next((_OPTIONS[name] for name in keywords
-                       if writing and name in _OPTIONS and name not in signature.parameters), None)
-        advice = (f"write {self.name}.using({option}=...).enqueue(...)" if option
-                  else "correct the call")
-        raise TypeError(f"the arguments do not fit {self.name}({', '.join(signature.parameters)}): "
-                        f"{errors[-1]!s:.200}; {advice}")
+        if not matchings:
+            raise self._unfit_call_error(signature, mode, keywords, errors[-1])
 
-    def _converters(self, signature: inspect.Signature, mode: Mode, names: abc.Sequence[Any],
-                    keywords: abc.Sequence[str]) -> list[tuple[Any, Converter]]:
-        parameters = signature.parameters
-        rest = next((each.name for each in parameters.values() if each.kind is each.VAR_KEYWORD),
-                    "")
-        own = {name for name, each in parameters.items()
-               if each.kind in (each.POSITIONAL_OR_KEYWORD, each.KEYWORD_ONLY)}
+        plans = []
+        for matching in matchings:
+            argument_converters = self._argument_converters(signature, mode, matching, keywords)
+            doubt = 0
+            if len(matchings) > 1:
+                doubt = self._doubt(signature, given={*matching, *keywords})
+            if matching is direct:
+                plans.append(_Plan(argument_converters, matching=None, doubt=doubt))
+            else:
+                plans.append(_Plan(argument_converters, matching=matching, doubt=doubt))
+        return sorted(plans, key=lambda plan: plan.doubt)
 
-        @functools.cache
-        def of(name: str) -> Converter:
-            if (each := parameters.get(name)) is None:
-                return converter(Any, f"an argument of the decorator of {self.name}", mode)
-            return converter(_resolved(self._function, each.annotation),
-                             f"the argument {name!r} of {self.name}", mode, each.default)
-        return [*enumerate(map(of, names)),
-                *((name, of(name if name in own else rest)) for name in keywords)]
+    def _unfit_call_error(self, signature: inspect.Signature, mode: Mode,
+                          keywords: abc.Sequence[str], reason: TypeError) -> TypeError:
+        advice = "correct the call"
+        if mode.writing:
+            for keyword in keywords:
+                if keyword in _INTENDED_OPTIONS and keyword not in signature.parameters:
+                    option = _INTENDED_OPTIONS[keyword]
+                    advice = f"write {self.name}.using({option}=...).enqueue(...)"
+                    break
+        parameter_names = ", ".join(signature.parameters)
+        return TypeError(f"the arguments do not fit {self.name}({parameter_names}): "
+                         f"{reason!s:.200}; {advice}")
+
+    def _argument_converters(self, signature: inspect.Signature, mode: Mode, matching: Matching,
+                             keywords: abc.Sequence[str]) -> list[tuple[Any, ValueConverter]]:
+        """Return the position or keyword of each argument, with its converter."""
+        @functools.cache        # many arguments may go to *args or **kwargs
+        def parameter_converter(name: str | None) -> ValueConverter:
+            if name is None:
+                return value_converter(Any, f"an argument of the decorator of {self.name}", mode)
+            parameter = signature.parameters[name]
+            annotation = _resolve(self._function, parameter.annotation)
+            return value_converter(annotation, f"the argument {name!r} of {self.name}", mode,
+                                   parameter.default)
+
+        argument_converters: list[tuple[Any, ValueConverter]] = []
+        for position, name in enumerate(matching):
+            argument_converters.append((position, parameter_converter(name)))
+        for keyword in keywords:
+            name = _parameter_for_keyword(signature, keyword)
+            argument_converters.append((keyword, parameter_converter(name)))
+        return argument_converters
 
     def _doubt(self, signature: inspect.Signature, given: set[str | None]) -> int:
-        """Count the given parameters that have no JSON form, and the missing ones that have one."""
-        count = 0
-        for name, each in signature.parameters.items():
-            read = converters.of(_resolved(self._function, each.annotation), READING)
+        """Return how unlikely it is that a call has arguments for just the `given` parameters.
+
+        A decorator typically supplies a parameter without a JSON form, such as a database session,
+        and the caller supplies the others. Each parameter that contradicts this counts once.
+        """
+        doubt = 0
+        for name, parameter in signature.parameters.items():
+            annotation = _resolve(self._function, parameter.annotation)
+            read = converters.for_annotation(annotation, READING)
             if isinstance(read, converters.Unsupported):
-                count += name in given
-            elif each.kind not in (each.VAR_POSITIONAL, each.VAR_KEYWORD):
-                count += name not in given and each.default is each.empty and read is not untyped
-        return count
+                if name in given:
+                    doubt += 1
+            elif name not in given and _is_required(parameter) and read is not convert_untyped:
+                doubt += 1
+        return doubt
+
+
+def _plans_to_try(plans: list[_Plan], notes: Note) -> list[_Plan]:
+    """Return the plan that the sender has noted, or else all the plans with the least doubt."""
+    noted_matching = notes.get("parameters", ...)       # the default equals no matching
+    noted_plans = [plan for plan in plans if plan.matching == noted_matching]
+    if noted_plans:
+        return noted_plans
+    least_doubt = plans[0].doubt
+    return [plan for plan in plans if plan.doubt == least_doubt]
+
+
+def _direct_matching(signature: inspect.Signature, arg_count: int,
+                     keywords: abc.Sequence[str]) -> Matching:
+    """Return the matching by Python's own rules. Raises TypeError if the call does not fit."""
+    # Each positional argument is bound as its position, and each keyword argument as None.
+    bound = signature.bind(*range(arg_count), **dict.fromkeys(keywords))
+    matching: Matching = []
+    for name, argument in bound.arguments.items():
+        if type(argument) is int:
+            matching.append(name)
+        elif type(argument) is tuple:       # the parameter is *args
+            matching += [name] * len(argument)
+    return matching
+
+
+def _parameter_for_keyword(signature: inspect.Signature, keyword: str) -> str | None:
+    """Return the name of the parameter that gets a keyword argument, or None if there is none."""
+    named = signature.parameters.get(keyword)
+    if named and named.kind in (Parameter.POSITIONAL_OR_KEYWORD, Parameter.KEYWORD_ONLY):
+        return keyword
+    for name, parameter in signature.parameters.items():
+        if parameter.kind is Parameter.VAR_KEYWORD:
+            return name
+    return None
+
+
+def _is_required(parameter: Parameter) -> bool:
+    is_variadic = parameter.kind in (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
+    return not is_variadic and parameter.default is Parameter.empty
 
 
 def result_annotation(function: Any) -> Any:
-    """Return the type of what any callable returns, after awaiting it; Any if it is unknown."""
-    if type(function) is FunctionType and not vars(function):       # the usual step, for speed
+    """Return the type of a callable's result, after awaiting it. An unknown type is Any."""
+    # For speed, the usual step takes a shortcut: a function without a decorator that returns a
+    # plain class.
+    if type(function) is FunctionType and not vars(function):
         with contextlib.suppress(Exception):    # since Python 3.14, this evaluates annotations
-            hint = function.__annotations__.get("return", Any)
-            if hint is None or isinstance(hint, type):
-                return NoneType if hint is None else hint
+            annotation = function.__annotations__.get("return", Any)
+            if annotation is None:
+                return NoneType
+            if isinstance(annotation, type):
+                return annotation
+
     inner = _innermost(function)
-    if isinstance(typing.get_origin(inner) or inner, type):
+    if isinstance(typing.get_origin(inner) or inner, type):     # a class returns its instance
         return inner
     try:
-        hint = _resolved(inner, hints.signature_of(inner).return_annotation)
+        annotation = _resolve(inner, hints.signature_of(inner).return_annotation)
     except (TypeError, ValueError):     # a builtin without a signature
         return Any
-    if hint is typing.Self and inspect.ismethod(inner):
-        return inner.__self__ if isinstance(inner.__self__, type) else type(inner.__self__)
-    is_awaitable = typing.get_origin(hint) in (abc.Awaitable, abc.Coroutine)
-    return (Any, *typing.get_args(hint))[-1] if is_awaitable else hint
+    if annotation is typing.Self and inspect.ismethod(inner):
+        if isinstance(inner.__self__, type):        # a class method
+            return inner.__self__
+        return type(inner.__self__)
+    if typing.get_origin(annotation) in (abc.Awaitable, abc.Coroutine):
+        args = typing.get_args(annotation)
+        return args[-1] if args else Any
+    return annotation
 
 
 def _innermost(function: Any) -> Any:
+    """Return the callable inside all wrappers and partials. A bound method is not unwrapped."""
     inner = inspect.unwrap(function, stop=inspect.ismethod)
-    return _innermost(inner.func) if isinstance(inner, functools.partial) else inner
+    if isinstance(inner, functools.partial):
+        return _innermost(inner.func)
+    return inner
 
 
-def _resolved(function: Any, annotation: Any, problems: list[str] | None = None) -> Any:
-    if annotation is inspect.Parameter.empty:
+def _resolve(function: Any, annotation: Any, problems: list[str] | None = None) -> Any:
+    """Evaluate an annotation with the names of the module that defines the function."""
+    if annotation is Parameter.empty:
         return Any
     inner = inspect.unwrap(_innermost(function))
     module = sys.modules.get(getattr(inner, "__module__", ""))
-    names = getattr(inner, "__globals__", getattr(module, "__dict__", {}))
-    return hints.resolve(annotation, names, inner, problems)
+    module_names = getattr(inner, "__globals__", getattr(module, "__dict__", {}))
+    return hints.resolve(annotation, module_names, inner, problems)
 
 
+# The signature of a task whose arguments and result are plain JSON.
 UNTYPED = Signature(lambda *args, **kwargs: None, "the task")

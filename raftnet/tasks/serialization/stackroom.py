@@ -8,26 +8,32 @@ times slower. A frame of just over 256 KiB gets a chunk of 512 KiB, with room fo
 from collections import abc
 from typing import Any
 
-from raftnet.tasks.serialization.roundtrip import ATOMS, parts_of
+from raftnet.tasks.serialization.parts import ATOMS, parts_of
 
-_PARTS_MAX = 100        # for a smaller value, the chunk costs more than it can save
+_SMALL_PARTS_MAX = 100          # for a smaller value, the large chunk costs more than it can save
+_LARGE_FRAME_SLOTS = 32_768     # of 8 bytes each
 
 
 def is_large(value: Any) -> bool:
-    """Return whether the value has so many parts that its conversion should use `call`."""
-    left = [value]
-    for each in left:
-        if type(each) not in ATOMS:
-            parts = each.values() if type(each) is dict else parts_of(each)
-            if len(left) + len(parts) > _PARTS_MAX:
-                return True
-            left += parts
+    """Return whether the value has so many parts that `call_with_room` should convert it."""
+    all_parts = [value]
+    for part in all_parts:      # the list grows during the loop
+        if type(part) in ATOMS:
+            continue
+        inner_parts: abc.Collection[Any]
+        if type(part) is dict:      # a shortcut for speed
+            inner_parts = part.values()
+        else:
+            inner_parts = parts_of(part)
+        if len(all_parts) + len(inner_parts) > _SMALL_PARTS_MAX:
+            return True
+        all_parts += inner_parts
     return False
 
 
-def call(function: abc.Callable[..., Any], *args: Any) -> Any:
-    """Call the function from a large frame."""
+def call_with_room(function: abc.Callable[..., Any], *args: Any) -> Any:
+    """Call the function from a frame that is large enough to get the large chunk."""
     return function(*args)
 
 
-call.__code__ = call.__code__.replace(co_stacksize=32_768)
+call_with_room.__code__ = call_with_room.__code__.replace(co_stacksize=_LARGE_FRAME_SLOTS)

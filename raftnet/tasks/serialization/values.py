@@ -2,6 +2,9 @@
 
 `encode` also reads what it wrote and compares the result, so no writer needs to know all the ways
 in which a value could change.
+
+The parameter `what` names the value in errors, as in "the argument 'id' of send_mail". A *note* has
+the facts that the JSON omits (`notes.py`).
 """
 
 import json
@@ -16,119 +19,171 @@ from typing import Any
 from uuid import UUID
 
 from raftnet.tasks.serialization import converters, hints, notes, stackroom
-from raftnet.tasks.serialization.converters import PLAIN, Mode
-from raftnet.tasks.serialization.notes import Note
-from raftnet.tasks.serialization.roundtrip import (
-    ATOMS,
-    HANDLES,
+from raftnet.tasks.serialization.classes import PLAIN
+from raftnet.tasks.serialization.conversion import (
+    CONVERSION,
     Conversion,
     Misfit,
+    Mode,
     Place,
-    below,
-    compare,
-    failed,
-    fields_of,
-    items_of,
-    numbered,
-    untyped,
+    as_misfit,
+    descend,
 )
+from raftnet.tasks.serialization.notes import Note
+from raftnet.tasks.serialization.parts import ATOMS, fields_of
+from raftnet.tasks.serialization.plainjson import (
+    checked_enumerate,
+    checked_items,
+    convert_untyped,
+)
+from raftnet.tasks.serialization.roundtrip import HANDLES, compare
 from raftnet.tasks.serialization.scalars import FORMS, Form
 
+# The classes that steps and events recognize without an annotation, by name. datetime is a subclass
+# of date, so it must come first.
 SCALARS: dict[str, type] = {
     kind.__name__: kind for kind in (UUID, Decimal, datetime, date, time, timedelta, Path, bytes)}
-WRITING, READING = Mode(True), Mode(False)
+
+WRITING = Mode(writing=True)
+READING = Mode(writing=False)
 # For results, steps and events, which a newer version of the app may have written.
-READING_STORED = Mode(False, skips_unknown=True)
-Converter = abc.Callable[[Any, Note | None], Any]
+READING_STORED = Mode(writing=False, skips_unknown=True)
+
+# Encodes or decodes a whole value, given the value and its note. Raises TypeError.
+ValueConverter = abc.Callable[[Any, Note | None], Any]
 
 
 def encode(value: Any, annotation: Any, what: str, note: Note | None = None) -> Any:
-    """Return the value as new plain JSON, and add to `note` what the JSON omits. Raises TypeError
-    unless `decode` would restore the value from both."""
-    return converter(annotation, what, WRITING)(value, note)
+    """Return the value as new plain JSON, and add the facts that the JSON omits to `note`.
+
+    Raises TypeError unless `decode` would restore the value from the JSON and the note.
+    """
+    return value_converter(annotation, what, WRITING)(value, note)
 
 
 def decode(data: Any, annotation: Any, what: str, note: Note | None = None,
            mode: Mode = READING) -> Any:
-    """Return the new value that this JSON stands for; raise TypeError if it does not fit."""
-    return converter(annotation, what, mode)(data, note)
+    """Return the new value that the JSON stands for. Raises TypeError if the JSON does not fit."""
+    return value_converter(annotation, what, mode)(data, note)
 
 
 def add_handle(kind: type, write: abc.Callable[[Any], Any], read: abc.Callable[[Any], Any]) -> None:
-    """Give a JSON form to a class that refers to a job. Its other attributes need not arrive."""
-    HANDLES[kind.__name__], FORMS[kind] = kind, Form(write, read, dict, "")
+    """Register a class that refers to a job, with the functions that write and read its JSON.
+
+    The JSON is an object. Fields that it omits are not compared after the round trip.
+    """
+    HANDLES[kind.__name__] = kind
+    FORMS[kind] = Form(write, read, json_types=dict, expected="")
 
 
-def converter(annotation: Any, what: str, mode: Mode, default: Any = ...) -> Converter:
-    """Return `encode` or `decode` as a function of the value and its note."""
-    first = converters.with_default(annotation, mode, default)
-    is_plain = first is untyped or type(annotation) is type and annotation in PLAIN
-    read = (converters.with_default(annotation, READING, default) if mode.writing and not is_plain
-            else None)
+def value_converter(annotation: Any, what: str, mode: Mode,
+                    default: Any = converters.NO_DEFAULT) -> ValueConverter:
+    """Return a function that does the work of `encode` or `decode`, as the mode says."""
+    convert = converters.for_parameter(annotation, mode, default)
+    # Plain JSON cannot change on its way, so it needs neither a check nor a note.
+    is_plain_class = type(annotation) is type and annotation in PLAIN
+    is_plain = is_plain_class or convert is convert_untyped
+    read_back = None
+    if mode.writing and not is_plain:
+        read_back = converters.for_parameter(annotation, READING, default)
 
-    def whole(value: Any, top: Place, note: Note | None) -> Any:
-        result = first(value, top)
-        if read is None:
-            return result if is_plain else notes.restore(result, note)
-        if (found := _checked(value, read(result, top), top)) and note is not None:
-            note |= found
+    def convert_with_note(value: Any, place: Place, note: Note | None) -> Any:
+        result = convert(value, place)
+        if is_plain:
+            return result
+        if read_back is None:       # the value is being decoded
+            return notes.restore(result, note)
+        new_note = _check_round_trip(value, read_back(result, place), place)
+        if new_note and note is not None:
+            note.update(new_note)
         return result
 
-    def convert(value: Any, note: Note | None) -> Any:
-        top = (Conversion(), 0, None, None)
+    def convert_whole(value: Any, note: Note | None) -> Any:
+        place = (Conversion(), 0, None, None)
         try:
             if type(value) not in ATOMS and stackroom.is_large(value):
-                return stackroom.call(whole, value, top, note)
-            return first(value, top) if is_plain else whole(value, top, note)
+                return stackroom.call_with_room(convert_with_note, value, place, note)
+            if is_plain:        # a shortcut for speed
+                return convert(value, place)
+            return convert_with_note(value, place, note)
         except Exception as error:      # noqa: BLE001  # user code may raise anything
-            raise failed(value, top, error).as_type_error(what) from None
-    return convert
+            raise as_misfit(value, place, error).as_type_error(what) from None
+
+    return convert_whole
 
 
-def _checked(sent: Any, back: Any, place: Place) -> Note:
+def _check_round_trip(sent: Any, received: Any, place: Place) -> Note:
     """Return the note of a value that was written and read. Raises Misfit if it has changed."""
-    note = notes.find(sent, back) if place[0].has_models else {}
-    compare(sent, notes.restore(back, note), place)
+    note = {}
+    if place[CONVERSION].has_models:
+        note = notes.find(sent, received)
+    compare(sent, notes.restore(received, note), place)
     return note
 
 
+# --- values whose annotation the sender does not know
+
+
 def encode_by_class(value: Any, what: str) -> tuple[Any, Note]:
-    """Return the JSON and the note of a value without annotation. Each part's class is its type."""
-    top = (Conversion(), 0, None, None)
+    """Return the JSON and the note of a value, with the class of each part as its annotation."""
+    place = (Conversion(), 0, None, None)
     try:
-        return stackroom.call(_by_class, value, top)
+        return stackroom.call_with_room(_write_by_class, value, place)
     except Exception as error:      # noqa: BLE001  # user code may raise anything
-        raise failed(value, top, error).as_type_error(what) from None
+        raise as_misfit(value, place, error).as_type_error(what) from None
 
 
-def _by_class(value: Any, place: Place) -> tuple[Any, Note]:
+def _write_by_class(value: Any, place: Place) -> tuple[Any, Note]:
     kind = type(value)
-    if getattr(kind, "__parameters__", ()) and is_dataclass(kind) and kind not in FORMS:
-        return _mapping_by_class(fields_of(value), place)       # its type arguments are unknown
-    if not (hints.is_record(kind) or isinstance(value, Enum)):
+    is_generic_dataclass = getattr(kind, "__parameters__", ()) and is_dataclass(kind)
+    if is_generic_dataclass and kind not in FORMS:
+        # The type arguments are unknown, so the annotations of the fields do not help.
+        return _write_mapping_by_class(fields_of(value), place)
+
+    # A NamedTuple or an enum's member may also be a tuple, a str or a number, but has its own form.
+    has_own_form = hints.is_record(kind) or isinstance(value, Enum)
+    if not has_own_form:
         if isinstance(value, list | tuple | deque | range | abc.Set | abc.ValuesView):
-            items = [_by_class(item, below(place, index))
-                     for index, item in numbered(notes.ordered(value), place)]
-            found = [note for _, note in items]
-            return [data for data, _ in items], {"items": found} if any(found) else {}
+            return _write_collection_by_class(value, place)
         if isinstance(value, abc.Mapping):
-            return _mapping_by_class(value, place)
+            return _write_mapping_by_class(value, place)
         if isinstance(value, str | numbers.Real | None):
-            return untyped(value, place), {}
-        kind = next((each for each in SCALARS.values() if isinstance(value, each)), kind)
-    data = converters.of(kind, WRITING)(value, place)
-    return data, _checked(value, converters.of(kind, READING)(data, place), place)
+            return convert_untyped(value, place), {}
+        for scalar_class in SCALARS.values():
+            if isinstance(value, scalar_class):
+                kind = scalar_class
+                break
+
+    data = converters.for_annotation(kind, WRITING)(value, place)
+    received = converters.for_annotation(kind, READING)(data, place)
+    return data, _check_round_trip(value, received, place)
 
 
-def _mapping_by_class(value: abc.Mapping[Any, Any], place: Place) -> tuple[Any, Note]:
-    data, note = {}, Note()
-    for key, item in items_of(value, place):
-        name, of_key = _by_class(key, place)
-        name = name if type(name) is str else json.dumps(name)
-        if name in data:
-            raise Misfit(value, place, "has two keys that are equal in JSON; rename one")
-        data[name], of_item = _by_class(item, below(place, key))
-        for fact, found in (("keys", of_key), ("fields", of_item)):
-            if found:
-                note.setdefault(fact, {})[notes.label(key)] = found
+def _write_collection_by_class(collection: Any, place: Place) -> tuple[Any, Note]:
+    data = []
+    item_notes = []
+    for index, item in checked_enumerate(notes.ordered(collection), place):
+        item_data, item_note = _write_by_class(item, descend(place, index))
+        data.append(item_data)
+        item_notes.append(item_note)
+    if any(item_notes):
+        return data, {"items": item_notes}
+    return data, {}
+
+
+def _write_mapping_by_class(mapping: abc.Mapping[Any, Any], place: Place) -> tuple[Any, Note]:
+    data = {}
+    note: Note = {}
+    for key, item in checked_items(mapping, place):
+        json_key, key_note = _write_by_class(key, place)
+        if type(json_key) is not str:
+            json_key = json.dumps(json_key)
+        if json_key in data:
+            raise Misfit(mapping, place, "has two keys that are equal in JSON; rename one")
+        item_data, item_note = _write_by_class(item, descend(place, key))
+        data[json_key] = item_data
+        if key_note:
+            note.setdefault("keys", {})[notes.label(key)] = key_note
+        if item_note:
+            note.setdefault("fields", {})[notes.label(key)] = item_note
     return data, note
