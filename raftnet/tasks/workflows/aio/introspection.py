@@ -1,7 +1,8 @@
 """Finds out what an asyncio task awaits, and who cancels it. asyncio has no public way to ask.
 
-This is the only module that knows private names of asyncio. If one is missing, the task counts as
-awaiting something unknown, which delays the suspension of its job by a few seconds.
+This is the only module that knows private names of asyncio: attributes of tasks and futures, and
+the local variables of asyncio's own coroutines. If a name is missing, the task counts as awaiting
+something unknown, which delays the suspension of its job by a few seconds.
 """
 
 import asyncio
@@ -16,90 +17,137 @@ Future = asyncio.Future[Any]
 
 
 class Awaited(NamedTuple):
-    """The unfinished tasks and futures that a task waits for, or none if it can run or if they are
-    unknown. `outer` combines them, if asyncio tolerates that others set its exception."""
+    """What an asyncio task is waiting for."""
 
+    # The unfinished tasks and futures. Empty if the task is ready to run, or if they are unknown.
     futures: list[Future]
+    # The future by which `asyncio.gather` or a similar function combines `futures`. Setting its
+    # exception makes the task raise. None if there is no such future, or asyncio does not tolerate
+    # that.
     outer: Future | None = None
 
 
-def awaited_by(task: Task, tasks: Iterable[Task]) -> Awaited:
-    """Look through gather, wait, wait_for, as_completed and TaskGroup. `tasks` are all tasks that
-    it could wait for."""
+def awaited_by(task: Task, candidates: Iterable[Task]) -> Awaited:
+    """Return what a task waits for, looking through gather, wait, wait_for, as_completed and
+    TaskGroup. `candidates` are all tasks that it could be waiting for."""
     future = getattr(task, "_fut_waiter", None)
     if future is None or future.done():
         return Awaited([])
-    if hasattr(future, "_children"):
-        return Awaited(_unfinished([future]), future)
-    for frame in [] if isinstance(future, asyncio.Task) else _frames(task):
-        module, name = frame.f_globals.get("__name__"), frame.f_code.co_name
+    if hasattr(future, "_children"):        # asyncio.gather
+        return Awaited(_unfinished([future]), outer=future)
+    if isinstance(future, asyncio.Task):
+        return Awaited([future])
+
+    # The other functions await a bare future, so only their local variables show their tasks.
+    for frame in _frames(task):
+        module = frame.f_globals.get("__name__")
+        function = frame.f_code.co_name
         if module == "asyncio.taskgroups":
-            return Awaited(_unfinished(getattr(frame.f_locals.get("self"), "_tasks", ())))
-        if module == "asyncio.tasks":
-            if name == "_wait":
-                return Awaited(_unfinished(frame.f_locals.get("fs", ())), future)
-            if name == "wait_for" and frame.f_locals.get("waiter") is future:      # Python 3.11
-                return Awaited(_unfinished([frame.f_locals["fut"]]), future)
-            if name == "_wait_for_one":
-                return Awaited(_unfinished(_of_as_completed(frame, tasks)), future)
+            group = frame.f_locals.get("self")
+            return Awaited(_unfinished(getattr(group, "_tasks", ())))
+        if module != "asyncio.tasks":
+            continue
+        if function == "_wait":             # asyncio.wait
+            return Awaited(_unfinished(frame.f_locals.get("fs", ())), outer=future)
+        if function == "wait_for" and frame.f_locals.get("waiter") is future:      # Python 3.11
+            return Awaited(_unfinished([frame.f_locals["fut"]]), outer=future)
+        if function == "_wait_for_one":     # asyncio.as_completed
+            return Awaited(_unfinished(_futures_of_as_completed(frame, candidates)), outer=future)
     return Awaited([future])
 
 
-def _of_as_completed(frame: FrameType, tasks: Iterable[Task]) -> Iterable[Future]:
+def _futures_of_as_completed(frame: FrameType, candidates: Iterable[Task]) -> Iterable[Future]:
+    """Return the remaining futures of the `as_completed` whose `_wait_for_one` has this frame."""
     if "self" in frame.f_locals:        # since Python 3.13
         return getattr(frame.f_locals["self"], "_todo", ())
-    for task in tasks:
-        for callback, _ in getattr(task, "_callbacks", None) or ():
+
+    # In older versions, the frame has only the queue `done`. The set `todo` is in the closure of
+    # the done callback that `as_completed` adds to each of its tasks, together with that queue.
+    for task in candidates:
+        for callback, _context in getattr(task, "_callbacks", None) or ():
             if getattr(callback, "__qualname__", "") == "as_completed.<locals>._on_completion":
-                names = inspect.getclosurevars(callback).nonlocals
-                if names.get("done") is frame.f_locals.get("done"):
-                    return names.get("todo", ())
+                closure = inspect.getclosurevars(callback).nonlocals
+                if closure.get("done") is frame.f_locals.get("done"):
+                    return closure.get("todo", ())
     return ()
 
 
 def _unfinished(futures: Iterable[Any]) -> list[Future]:
-    return [leaf for each in futures if not each.done()
-            for leaf in (_unfinished(each._children) if hasattr(each, "_children") else [each])]
+    """Return the futures that are not done, with each `asyncio.gather` replaced by its children."""
+    unfinished: list[Future] = []
+    for future in futures:
+        if future.done():
+            continue
+        if hasattr(future, "_children"):
+            unfinished += _unfinished(future._children)
+        else:
+            unfinished.append(future)
+    return unfinished
 
 
 def is_main(task: Task) -> bool:
     """Return whether `run_until_complete` waits for this task."""
-    return any("run_until_complete" in getattr(callback, "__qualname__", "")
-               for callback, _ in getattr(task, "_callbacks", None) or ())
+    for callback, _context in getattr(task, "_callbacks", None) or ():
+        if "run_until_complete" in getattr(callback, "__qualname__", ""):
+            return True
+    return False
 
 
 def deadline_of_wait_for(task: Task) -> float | None:
-    """Return the loop time at which the task's `wait_for` expires, in Python 3.11."""
-    for frame in _frames(task)[-1:]:
-        if frame.f_code is asyncio.wait_for.__code__ and "timeout_handle" in frame.f_locals:
-            return frame.f_locals["timeout_handle"].when()
+    """Return the loop time at which the task's `wait_for` expires, or None if the task is not
+    directly in a `wait_for`. Only the `wait_for` of Python 3.11 has such a timer of its own."""
+    frames = _frames(task)
+    if not frames:
+        return None
+    innermost = frames[-1]
+    if innermost.f_code is asyncio.wait_for.__code__ and "timeout_handle" in innermost.f_locals:
+        return innermost.f_locals["timeout_handle"].when()
     return None
 
 
 def place_of(task: Task) -> str:
-    """Return the file and line at which the task waits, in the file in which it has started."""
-    frames = [frame for frame in _frames(task)
-              if not str(frame.f_globals.get("__name__")).startswith(("raftnet.", "asyncio."))]
-    own = [frame for frame in frames if frame.f_globals is frames[0].f_globals]
-    return (f"{own[-1].f_code.co_filename}:{own[-1].f_lineno}" if own
-            else getattr(task.get_coro(), "__qualname__", "a task"))
+    """Return "FILE:LINE" of the await at which a task is waiting, for a warning.
+
+    The line is in the module in which the task has started, and not in a library that it calls. If
+    the task runs only code of raftnet and asyncio, return the name of its coroutine.
+    """
+    user_frames = []
+    for frame in _frames(task):
+        module = str(frame.f_globals.get("__name__"))
+        if not module.startswith(("raftnet.", "asyncio.")):
+            user_frames.append(frame)
+    if not user_frames:
+        return getattr(task.get_coro(), "__qualname__", "a task")
+
+    first_module = user_frames[0].f_globals
+    frames_in_module = [frame for frame in user_frames if frame.f_globals is first_module]
+    innermost = frames_in_module[-1]
+    return f"{innermost.f_code.co_filename}:{innermost.f_lineno}"
 
 
 def _frames(task: Task) -> list[FrameType]:
-    found = []
+    """Return the frames of the coroutines in which a task is waiting, outermost first."""
+    frames = []
     coroutine: Any = task.get_coro()
     while frame := getattr(coroutine, "cr_frame", None):
-        found.append(frame)
+        frames.append(frame)
         coroutine = coroutine.cr_await
-    return found
+    return frames
 
 
 def is_cancelled_by_group() -> bool:
-    """Return whether the caller's caller is a TaskGroup, or the end of `asyncio.run`. The call may
-    have passed through other tasks and through `asyncio.gather`."""
-    frame: FrameType | None = sys._getframe(1)
-    passed = ("asyncio.tasks", frame and frame.f_globals["__name__"])
-    while frame and frame.f_globals.get("__name__") in passed:
+    """Return whether the current call of `cancel` comes from a TaskGroup, or from the end of
+    `asyncio.run`.
+
+    Tasks and `asyncio.gather` pass a cancellation on to what they await. So the search of the stack
+    skips their frames, and those of the module that calls this function.
+    """
+    caller = sys._getframe(1)
+    skipped_modules = ("asyncio.tasks", caller.f_globals["__name__"])
+    frame: FrameType | None = caller
+    while frame is not None and frame.f_globals.get("__name__") in skipped_modules:
         frame = frame.f_back
-    return frame is not None and (frame.f_globals.get("__name__") == "asyncio.taskgroups"
-                                  or frame.f_code.co_name == "_cancel_all_tasks")
+    if frame is None:
+        return False
+    return (frame.f_globals.get("__name__") == "asyncio.taskgroups"
+            or frame.f_code.co_name == "_cancel_all_tasks")
