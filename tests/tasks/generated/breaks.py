@@ -41,7 +41,7 @@ BREAKS = {
     "checkpoints need no lease": (
         mock.patch.object(MemoryClient, "execute", _without_lease), "key left"),
     "a replay does not catch up first": (
-        mock.patch.object(Replay, "_first_missing", lambda _: math.inf), "step: "),
+        mock.patch.object(Replay, "_first_missing_rank", lambda _: math.inf), "step: "),
     "parts lose their tail": (mock.patch.object(Writer, "plan", _without_tail), "step repeated"),
     "success keeps the parts": (
         mock.patch.object(Checkpoints, "deletes", lambda store: [{"delete": store.keys.steps}]),

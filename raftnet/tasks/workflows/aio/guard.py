@@ -1,9 +1,18 @@
-"""Guard: postpones the cancellation of a step whose neighbour has failed, until it is stored.
+"""Guard: lets a running step finish and be stored, although another branch has failed.
 
-A TaskGroup cancels all of its tasks when one fails, and the retry would repeat their steps. So each
-task of a run gets a `cancel` method that looks at who calls it. Timeouts and explicit calls
-pass. `asyncio.shield` could not tell them apart, and would move the step to another task, although
-libraries find their sessions and locks by `current_task()`.
+When one task of a TaskGroup fails, the group cancels its other tasks. The job's retry would then
+repeat the steps that were interrupted. So the guard replaces the `cancel` method of each branch
+with one that looks at its caller, and distinguishes two kinds of cancellation:
+
+- A *group cancellation* comes from a TaskGroup, or from the end of `asyncio.run`. If the branch is
+  in a step, the cancellation is *postponed* until the step ends.
+- Any other cancellation, such as a timeout or an explicit `cancel()`, is delivered at once.
+
+`asyncio.shield` could not tell the two kinds apart. It would also move the step to another asyncio
+task, although libraries find their sessions and locks by `current_task()`.
+
+The replacement is an attribute of the task object. So `task.cancel()` goes through the guard, and
+`type(task).cancel(task)` calls asyncio's own method, which delivers the cancellation.
 """
 
 import asyncio
@@ -18,28 +27,42 @@ from raftnet.tasks.workflows.runstate import Step, enclosing
 
 
 class Guard:
-    """The cancellations of one run's tasks. `parents` has the task that created each task."""
+    """Intercepts the cancellations of one run's branches.
+
+    `parents` maps each task to the task that has created it. `on_cancel` is called whenever the
+    `cancel` method of an unfinished branch is called.
+    """
 
     def __init__(self, loop: asyncio.AbstractEventLoop, parents: Mapping[Task, Task],
                  on_cancel: Callable[[], None]) -> None:
-        self._loop, self._parents, self._on_cancel = loop, parents, on_cancel
-        self._steps: dict[Task, dict[Step, tuple[Step, ...]]] = {}  # -> the steps around each
+        self._loop = loop
+        self._parents = parents
+        self._on_cancel = on_cancel
+        # The running steps of each guarded task, outermost first. Each step maps to the value of
+        # `enclosing` inside it: the steps around it, and the step itself.
+        self._steps: dict[Task, dict[Step, tuple[Step, ...]]] = {}
+        # The steps at whose end a task must be cancelled.
         self._postponed: dict[Step, Task] = {}
-        self._doomed: set[Task] = set()     # their last cancellation was for a neighbour's failure
-        self._spared: dict[Task, float] = {}
+        # The tasks whose last cancellation was a group cancellation.
+        self._cancelled_by_group: set[Task] = set()
+        # For each task that is leaving, the seconds by which a group cancellation is delayed.
+        self._grace_s: dict[Task, float] = {}
         self._timers: list[asyncio.TimerHandle] = []
 
     def add(self, task: Task) -> None:
+        """Replace the task's `cancel` method."""
         self._steps.setdefault(task, {})
         task.cancel = functools.partial(self._cancel, task)     # type: ignore[method-assign]
 
     def remove(self, task: Task) -> None:
+        """Restore the task's `cancel` method, if it is still replaced."""
         self._steps.pop(task, None)
-        self._doomed.discard(task)
+        self._cancelled_by_group.discard(task)
         with contextlib.suppress(AttributeError):
             del task.cancel
 
     def close(self) -> None:
+        """Stop guarding all tasks, and drop the cancellations that have not been delivered."""
         for timer in self._timers:
             timer.cancel()
         for task in list(self._steps):
@@ -59,54 +82,94 @@ class Guard:
             yield
         finally:
             del steps[step]
-            if self._postponed.pop(step, None):
+            if self._postponed.pop(step, None) is not None:
                 type(task).cancel(task)
-                await asyncio.sleep(0)
+                await asyncio.sleep(0)      # raises the CancelledError
 
-    def spare(self, tasks: Iterable[Task], seconds: float) -> None:
-        """Give these tasks time to end by themselves, before a TaskGroup may cancel them."""
-        self._spared |= dict.fromkeys(tasks, seconds)
+    def give_grace(self, tasks: Iterable[Task], seconds: float) -> None:
+        """Delay group cancellations of these tasks, so that they can end by themselves."""
+        self._grace_s.update(dict.fromkeys(tasks, seconds))
 
-    def interrupt(self, ancestor: Task | None = None) -> bool:
-        """Stop postponing cancellations: all, or those below a task that is cancelled in earnest,
-        which a failed TaskGroup does not pass on. Returns whether there were any."""
-        around = set(enclosing.get())
-        found = [step for step, task in self._postponed.items() if ancestor is None or (
-            self._descends(task, ancestor) and around.issubset(self._steps[task][step]))]
-        for step in found:
-            if task := self._postponed.pop(step, None):
-                self._doomed.discard(task)
-                type(task).cancel(task)
-        return bool(found)
-
-    def _force(self, task: Task) -> None:
-        if task in self._steps:
-            type(task).cancel(task)
-
-    def _descends(self, task: Task | None, ancestor: Task) -> bool:
-        while task is not None:
-            if (task := self._parents.get(task)) is ancestor:
-                return True
-        return False
+    def deliver_all_postponed(self) -> bool:
+        """Deliver every postponed cancellation now, and return whether there were any."""
+        steps = list(self._postponed)
+        self._deliver_postponed(steps)
+        return bool(steps)
 
     def _cancel(self, task: Task, msg: object = None) -> bool:
+        """The `cancel` method of a guarded task."""
         if task.done() or task not in self._steps:
             return type(task).cancel(task, msg)
         self._on_cancel()
+        if self._is_group_cancellation():
+            return self._cancel_for_group(task, msg)
+        self._cancelled_by_group.discard(task)
+        self._deliver_postponed_below(task)
+        return type(task).cancel(task, msg)
+
+    def _is_group_cancellation(self) -> bool:
+        """Return whether the current call of `cancel` is a group cancellation."""
         caller = asyncio.current_task(self._loop)
-        passes_on = caller is not None and isinstance(sys.exception(), asyncio.CancelledError)
-        if not (caller in self._doomed if passes_on else introspection.is_cancelled_by_group()):
-            self._doomed.discard(task)
-            self.interrupt(task)
-            return type(task).cancel(task, msg)
-        self._doomed.add(task)
-        if task in self._spared:
-            self._timers.append(self._loop.call_later(self._spared[task], self._force, task))
+        if caller is not None and isinstance(sys.exception(), asyncio.CancelledError):
+            # The caller is passing on its own cancellation, which keeps its kind.
+            return caller in self._cancelled_by_group
+        return introspection.is_cancelled_by_group()
+
+    def _cancel_for_group(self, task: Task, msg: object) -> bool:
+        """Deliver a group cancellation: after the task's grace time, after its step, or now."""
+        self._cancelled_by_group.add(task)
+        if task in self._grace_s:
+            timer = self._loop.call_later(self._grace_s[task], self._end_grace, task)
+            self._timers.append(timer)
             return True
+
         for step in self._steps[task]:
-            if step not in enclosing.get():     # else the TaskGroup is part of the step
+            # A TaskGroup inside a step is part of that step, and works as usual.
+            is_group_inside_step = step in enclosing.get()
+            if not is_group_inside_step:
                 self._postponed[step] = task
                 return True
-        if (end := introspection.deadline_of_wait_for(task)) is not None:
-            self._timers.append(self._loop.call_at(end, self.interrupt, task))
+
+        # A cancelled `wait_for` passes the cancellation on to its inner task, and waits for that
+        # task without a timeout. The timeout must still interrupt a step in the inner task.
+        deadline = introspection.deadline_of_wait_for(task)
+        if deadline is not None:
+            timer = self._loop.call_at(deadline, self._deliver_postponed_below, task)
+            self._timers.append(timer)
         return type(task).cancel(task, msg)
+
+    def _end_grace(self, task: Task) -> None:
+        if task in self._steps:
+            type(task).cancel(task)
+
+    def _deliver_postponed_below(self, ancestor: Task) -> None:
+        """Deliver the postponed cancellations of the tasks that descend from `ancestor`.
+
+        A timeout of the ancestor must reach their steps, but a TaskGroup that has already failed
+        does not cancel its tasks a second time. A cancellation that comes from inside a step
+        reaches only the steps inside that step.
+        """
+        steps_around_caller = set(enclosing.get())
+        steps = []
+        for step, task in self._postponed.items():
+            if not self._descends_from(task, ancestor):
+                continue
+            if steps_around_caller.issubset(self._steps[task][step]):
+                steps.append(step)
+        self._deliver_postponed(steps)
+
+    def _deliver_postponed(self, steps: list[Step]) -> None:
+        for step in steps:
+            # Cancelling one task can re-enter the guard, and deliver a later step's cancellation.
+            task = self._postponed.pop(step, None)
+            if task is not None:
+                self._cancelled_by_group.discard(task)
+                type(task).cancel(task)
+
+    def _descends_from(self, task: Task, ancestor: Task) -> bool:
+        parent = self._parents.get(task)
+        while parent is not None:
+            if parent is ancestor:
+                return True
+            parent = self._parents.get(parent)
+        return False

@@ -1,4 +1,9 @@
-"""Loops: gives a run a scheduler for each event loop on which it awaits steps or waits."""
+"""Loops: the entry point through which a run awaits its function, its steps and its waits.
+
+An async task runs on one event loop. A plain task may start any number of loops itself, for example
+with `asyncio.run`. The run gets one Branches and one Scheduler for each loop. The package's
+docstring defines the terms.
+"""
 
 import asyncio
 import threading
@@ -7,64 +12,79 @@ from typing import Any
 
 from raftnet.client.workers.asyncstop import AsyncStop
 from raftnet.tasks.connection import Connection
-from raftnet.tasks.workflows.aio import branches
-from raftnet.tasks.workflows.aio.branches import Branches
+from raftnet.tasks.workflows.aio.branches import Branches, current_branches
 from raftnet.tasks.workflows.aio.scheduler import Scheduler
 from raftnet.tasks.workflows.events import Inbox
 from raftnet.tasks.workflows.runstate import Progress
 
 
 class Loops:
-    """An async task has one loop. A plain task may start loops itself, as with `asyncio.run`.
-    `thread` is the id of the thread that has called such a task."""
+    """The branches and schedulers of one run, by event loop.
+
+    `thread` is the id of the thread that has called a plain task, and otherwise None.
+    """
 
     def __init__(self, progress: Progress, inbox: Inbox, connection: Connection,
                  thread: int | None) -> None:
-        self.thread = thread
-        self._progress, self._inbox, self._connection = progress, inbox, connection
+        self._progress = progress
+        self._inbox = inbox
+        self._connection = connection
+        self._plain_task_thread = thread
         self._branches: dict[asyncio.AbstractEventLoop, Branches] = {}
         self._schedulers: dict[asyncio.AbstractEventLoop, Scheduler] = {}
 
     @property
     def has_branches(self) -> bool:
-        return any(each.are_several for each in self._branches.values())
+        """Whether any loop has more than one unfinished branch."""
+        return any(branches.are_several for branches in self._branches.values())
 
     def scheduler(self) -> Scheduler:
-        """Return the scheduler of the running loop."""
+        """Return the scheduler of the running loop, which is created on first use."""
         loop = asyncio.get_running_loop()
         if loop not in self._branches:
-            self._branches[loop] = Branches(self._progress, None)
-            if threading.get_ident() == self.thread:        # else other jobs may share the loop
-                self._branches[loop].own_loop()
+            # `supervise` has not seen this loop, so the task's own code has chosen it.
+            self._branches[loop] = Branches(self._progress, root=None)
+            # A loop in any other thread may also run the asyncio tasks of other jobs.
+            if threading.get_ident() == self._plain_task_thread:
+                self._branches[loop].adopt_whole_loop()
         if loop not in self._schedulers:
             self._schedulers[loop] = Scheduler(self._branches[loop], self._progress, self._inbox,
                                                self._connection)
         return self._schedulers[loop]
 
     async def supervise(self, function: Awaitable[Any]) -> Any:
-        """Await a task's function. Unless the job is cancelled, the steps that have begun finish
-        before this returns or raises."""
-        root, progress = asyncio.current_task(), self._progress
+        """Await a task's function as the root branch, and return its result.
+
+        Unless the job is cancelled, the steps that have begun finish before this returns or raises.
+        """
+        progress = self._progress
+        root = asyncio.current_task()
         assert root is not None
-        tasks = self._branches[root.get_loop()] = Branches(progress, root)
-        token, is_cancelled = branches.current.set(tasks), False
+        branches = Branches(progress, root)
+        self._branches[root.get_loop()] = branches
+        token = current_branches.set(branches)
+        is_job_cancelled = False
         try:
             with AsyncStop(progress.store.control, root):
                 try:
                     return await function
                 except asyncio.CancelledError:
-                    is_cancelled = root.cancelling() > 0 and not tasks.has_left
+                    # `Branches.leave` may cancel the root too, but that does not cancel the job.
+                    is_job_cancelled = root.cancelling() > 0 and not branches.has_left
                     raise
         finally:
             progress.has_returned = True
-            if tasks.has_cancelled_root:
+            if branches.has_cancelled_root:
                 root.uncancel()
             try:
-                if not is_cancelled and (tasks.loop in self._schedulers or progress.running):
+                # A blocking `step` in a thread is running without a scheduler.
+                may_have_calls = branches.loop in self._schedulers or bool(progress.running)
+                if may_have_calls and not is_job_cancelled:
                     await self.scheduler().finish()
             finally:
-                if scheduler := self._schedulers.get(tasks.loop):
+                scheduler = self._schedulers.get(branches.loop)
+                if scheduler is not None:
                     scheduler.close()
-                tasks.close()
+                branches.close()
                 progress.has_returned = False       # a hook may still call `step`
-                branches.current.reset(token)
+                current_branches.reset(token)

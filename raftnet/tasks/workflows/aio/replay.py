@@ -1,94 +1,184 @@
-"""Replay: the order in which the calls of parallel branches continue when a job runs again.
+"""Replay: decides the order in which blocked calls get their turns when a job runs again.
 
-Stored outcomes are returned in the order in which they first occurred. New steps and waits begin
-only when the run has reached all calls of the earlier runs. Otherwise a branch could overtake the
-failure that once cancelled it, or be cancelled before it has entered its `try` block.
+Parallel branches could reach their calls in a different order in each run. Two rules make a later
+run take the same paths as the earlier runs:
+
+1. Calls that have ended before get their turns in the order in which they first ended.
+2. New steps and waits begin only when the run has reached all calls of the earlier runs.
+
+Otherwise a branch could overtake the failure that once cancelled it, or be cancelled before it has
+entered its `try` block.
+
+The order comes from the stored `time` entries, which docs/internals/workflows.md describes. This
+module adds these terms to those of the package's docstring:
+
+rank
+    The position of a call's `time` entry. A call that ended earlier has a lower rank.
+known call
+    A call that has ended in an earlier run: a stored step, a step that failed, or a finished wait.
+new call
+    Any other call. That includes a wait that has begun in an earlier run but has not ended.
+missing call
+    A call of an earlier run that this run has not reached yet.
+dropped wait
+    An unfinished wait for which the job was not suspended. Another branch may have cancelled it.
 """
 
 import heapq
 import itertools
 import math
 from collections import deque
-from typing import Generic, TypeVar
+from typing import Generic, NamedTuple, TypeVar
 
 from raftnet.client.values.storedsteps import Entries
 from raftnet.tasks.workflows.runstate import TIME
 
-Caller = TypeVar("Caller")
+Call = TypeVar("Call")      # the scheduler's object for a blocked call
+
+_STEP = "step "             # the prefix of a step's key
+_RANK_WITHOUT_TIME = -1     # workers of 0.1.0 store steps without `time` entries
 
 
-class Replay(Generic[Caller]):
-    """The calls that wait for their turn. `reached` grows with the keys that the run has used."""
+class _KnownCall(NamedTuple, Generic[Call]):
+    """An item of a heap. Items sort by rank, and then by the order in which they were added."""
+
+    rank: int
+    number: int
+    key: str
+    call: Call
+
+
+class Replay(Generic[Call]):
+    """Holds blocked calls until it is their turn.
+
+    `reached` has the keys of the calls that this run has made. The run keeps adding to it.
+    """
 
     def __init__(self, entries: Entries, reached: set[str]) -> None:
-        times = [(name.removeprefix(TIME), entry) for name, entry in entries.items()
-                 if name.startswith(TIME)]
-        self._stored = {name for name in entries if name.startswith("step ")}
-        self._ranks = dict.fromkeys(self._stored, -1) | {       # version 0.1.0 stores no times
-            key: rank for rank, (key, entry) in enumerate(times) if entry[1] is not None}
-        self._missing = deque((rank, key) for rank, (key, entry) in enumerate(times)
-                              if len(entry) == 2)       # a stored step hides the calls inside it
-        # These waits may have been cancelled, so the branch that did that must get there first.
-        self._dropped = {key for key, entry in times if entry[1] is None}.difference(
-            entries.get("waits", ()))
         self._reached = reached
-        self._steps: list[tuple[int, int, str, Caller]] = []        # heaps, by rank
-        self._waits: list[tuple[int, int, str, Caller]] = []
-        self._new: list[tuple[str, Caller]] = []
-        self._orders_steps = True
+
+        # What the earlier runs have done.
+        self._stored_steps = {key for key in entries if key.startswith(_STEP)}
+        self._ranks = dict.fromkeys(self._stored_steps, _RANK_WITHOUT_TIME)     # of known calls
+        self._missing: deque[tuple[int, str]] = deque()     # (rank, key), lowest rank first
+        self._dropped_waits: set[str] = set()
+        self._read_times(entries)
+
+        # The calls that are being held.
+        self._known_steps: list[_KnownCall[Call]] = []      # a heap
+        self._known_waits: list[_KnownCall[Call]] = []      # a heap
+        self._new_calls: list[tuple[str, Call]] = []        # (key, call)
         self._numbers = itertools.count()
+        self._orders_steps = True       # false once new steps have been released early
+
+    def _read_times(self, entries: Entries) -> None:
+        """Find the ranks, the missing calls and the dropped waits in the `time` entries."""
+        names = [name for name in entries if name.startswith(TIME)]
+        for rank, name in enumerate(names):
+            key = name.removeprefix(TIME)
+            times = entries[name]       # [start, seconds], and the key of an enclosing step if any
+            has_ended = times[1] is not None
+            if has_ended:
+                self._ranks[key] = rank
+            else:
+                self._dropped_waits.add(key)
+            # A stored step does not run again, so the calls inside it may never be reached.
+            is_outside_steps = len(times) == 2
+            if is_outside_steps:
+                self._missing.append((rank, key))
+        self._dropped_waits.difference_update(entries.get("waits", ()))
 
     @property
     def is_holding(self) -> bool:
-        return bool(self._steps or self._waits or self._new)
+        """Whether any call is waiting for its turn."""
+        return bool(self._known_steps or self._known_waits or self._new_calls)
 
     @property
     def is_over(self) -> bool:
-        """Whether a step need not wait for its turn."""
-        return not (self._orders_steps and (
-            self._steps or self._waits or self._first_missing() < math.inf))
+        """Whether a step may continue without waiting for its turn."""
+        if not self._orders_steps:
+            return True
+        if self._known_steps or self._known_waits:
+            return False
+        return self._first_missing_rank() == math.inf
 
-    def add(self, key: str, caller: Caller) -> None:
-        if key in self._ranks:
-            heapq.heappush(self._steps if key.startswith("step ") else self._waits,
-                           (self._ranks[key], next(self._numbers), key, caller))
+    def add(self, key: str, call: Call) -> None:
+        """Hold a call until one of the `take` methods returns it."""
+        if key not in self._ranks:
+            self._new_calls.append((key, call))
+            return
+        known = _KnownCall(self._ranks[key], next(self._numbers), key, call)
+        if key.startswith(_STEP):
+            heapq.heappush(self._known_steps, known)
         else:
-            self._new.append((key, caller))
+            heapq.heappush(self._known_waits, known)
 
-    def take(self) -> list[Caller]:
-        """Return the calls that may continue now. A known step is never held back for a branch that
-        is behind, because it may be under a timeout."""
-        steps, waits, missing = self._steps, self._waits, self._first_missing()
-        if waits and waits[0][0] < min(missing, steps[0][0] if steps else math.inf):
-            return [heapq.heappop(waits)[-1]]
-        found = []
+    def take_next(self) -> list[Call]:
+        """Remove and return the calls whose turn it is. The list may be empty.
+
+        A known wait is held while a call with a lower rank is missing. A known step is never held
+        for a missing call, because the step may be under a timeout.
+        """
+        missing_rank = self._first_missing_rank()
+        if self._known_waits:
+            step_rank = self._known_steps[0].rank if self._known_steps else math.inf
+            if self._known_waits[0].rank < min(missing_rank, step_rank):
+                return [heapq.heappop(self._known_waits).call]
+        if self._known_steps:
+            return self._take_known_steps()
+        if missing_rank != math.inf:
+            return []
+
+        # Dropped waits stay, so that the branch that has cancelled them can do so again first.
+        dropped = self._dropped_waits
+        calls = [call for key, call in self._new_calls if key not in dropped]
+        self._new_calls = [(key, call) for key, call in self._new_calls if key in dropped]
+        return calls
+
+    def _take_known_steps(self) -> list[Call]:
+        """Remove and return the known step with the lowest rank. If that step has failed, add the
+        steps that failed directly after it, so that steps that failed together begin together."""
+        first = heapq.heappop(self._known_steps)
+        calls = [first.call]
+        if first.key in self._stored_steps:
+            return calls
+        while self._known_steps:
+            following = self._known_steps[0]
+            has_next_rank = following.rank == first.rank + len(calls)
+            if not has_next_rank or following.key in self._stored_steps:
+                break
+            calls.append(heapq.heappop(self._known_steps).call)
+        return calls
+
+    def take_new_steps_early(self) -> list[Call]:
+        """Remove and return the new steps, although it is not their turn. If there are any, later
+        steps do not wait for their turns either."""
+        steps = [call for key, call in self._new_calls if key.startswith(_STEP)]
         if steps:
-            rank, _, key, caller = heapq.heappop(steps)
-            found.append(caller)
-            while steps and steps[0][0] == rank + len(found) and self._stored.isdisjoint(
-                    (key, steps[0][2])):        # steps that failed together begin together
-                found.append(heapq.heappop(steps)[-1])
-        elif missing == math.inf:
-            found = [caller for key, caller in self._new if key not in self._dropped]
-            self._new = [each for each in self._new if each[0] in self._dropped]
-        return found
-
-    def free_steps(self) -> list[Caller]:
-        """Return the new steps that are held back. If there are any, hold no further ones."""
-        if found := [caller for key, caller in self._new if key.startswith("step ")]:
-            self._new = [each for each in self._new if not each[0].startswith("step ")]
+            self._new_calls = [(key, call) for key, call in self._new_calls
+                               if not key.startswith(_STEP)]
             self._orders_steps = False
-        return found
+        return steps
 
-    def skip(self, everything: bool) -> None:
-        """Stop expecting the calls that hold up the next one, as after a deploy, or all calls."""
-        rank = math.inf if everything or not self._waits else self._waits[0][0]
-        while self._first_missing() < rank:
-            self._missing.popleft()
-        if rank == math.inf:
-            self._dropped.clear()
+    def skip_missing(self, *, everything: bool) -> None:
+        """Stop expecting the missing calls that hold up the next known wait. A deploy may have
+        removed them from the task.
 
-    def _first_missing(self) -> float:
-        while self._missing and self._missing[0][1] in self._reached:
+        With `everything`, or if no known wait is being held, stop expecting all missing calls, and
+        stop holding the dropped waits.
+        """
+        if everything or not self._known_waits:
+            self._missing.clear()
+            self._dropped_waits.clear()
+            return
+        while self._first_missing_rank() < self._known_waits[0].rank:
             self._missing.popleft()
-        return self._missing[0][0] if self._missing else math.inf
+
+    def _first_missing_rank(self) -> float:
+        """Return the lowest rank of a missing call, or infinity if no call is missing."""
+        while self._missing:
+            rank, key = self._missing[0]
+            if key not in self._reached:
+                return rank
+            self._missing.popleft()
+        return math.inf
