@@ -1,4 +1,12 @@
-"""TestCluster: runs an app's tasks in the test's process, with virtual time."""
+"""TestCluster: runs an app's tasks in the test's process, with virtual time.
+
+Inside `app.testing()`, a TestCluster replaces the app's Connection. Its client (memory.py) takes
+the place of the nodes, and its `run` method takes the place of a worker pool: it leases the ready
+jobs, and runs them one at a time.
+
+*Virtual time* is the clock of that cluster. It stands still while a job runs. When no job is ready,
+`run` moves it straight to the next deadline, so a delay of days passes at once.
+"""
 
 import asyncio
 import contextlib
@@ -6,7 +14,7 @@ import contextvars
 import inspect
 import sys
 import threading
-import time as wall
+import time as real_time
 from collections import Counter
 from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -14,7 +22,7 @@ from typing import Any, TypeVar
 
 from raftnet.client import Cancelled, Client, LeasedMessage, Listed, MalformedError
 from raftnet.client.values.checks import milliseconds
-from raftnet.client.values.endings import ACK, CANCELLED, is_request
+from raftnet.client.values.endings import ACK, CANCELLED, Ending, is_request
 from raftnet.client.values.receipts import is_acknowledged, settle
 from raftnet.client.values.times import Time
 from raftnet.client.workers import reporting
@@ -32,34 +40,47 @@ from raftnet.tasks.workflows.checkpoints import TaskError
 from raftnet.wire.reservedkeys import JobKeys
 
 Result = TypeVar("Result")
+
 _LEASE_S = 60
-_FAILURES = (Exception, SystemExit, Cancelled, asyncio.CancelledError)
-_ALL = 0xFFFF_FFFF
+_NO_LIMIT = 0xFFFF_FFFF     # the largest number of messages that `inspect` can be asked for
+
+# The exceptions that end only a job. Any other, such as Ctrl-C or `pytest.fail`, ends the test.
+_JOB_EXCEPTIONS = (Exception, SystemExit, Cancelled, asyncio.CancelledError)
 
 
 class TestCluster(Connection):
-    """The result of `app.testing()`. `client` is its Client, and `now()` its Unix time."""
+    """The result of `app.testing()`. `client` is its Client, and `now()` its Unix time.
 
-    __test__ = False        # for pytest
+    If `is_eager` is true, each enqueue runs the ready jobs before it returns.
+    """
+
+    __test__ = False        # keeps pytest from collecting this class
     is_testing = True
 
     def __init__(self, app: Application, is_eager: bool = False) -> None:
         self._memory = MemoryClient()
         super().__init__(lambda: self._memory)
-        self._app, self._is_eager = app, is_eager
-        self._runs: list[None] = []         # one item for each `run` that has not returned
+        self._app = app
+        self._is_eager = is_eager
+        self._active_runs: list[None] = []      # one item for each `run` that has not returned
         self._done: list[Call[Any]] = []
-        self._began = wall.time()
-        self._loop = asyncio.Runner(loop_factory=asyncio.new_event_loop)    # of all async tasks
-        self._interrupted = Counter[str]()
+        self._began = real_time.time()          # the Unix time at which virtual time starts
+        # All async tasks share this runner's event loop.
+        self._runner = asyncio.Runner(loop_factory=asyncio.new_event_loop)
+        # How often an await outside a step was interrupted, by its file and line.
+        self._interruptions = Counter[str]()
+
+    # --- for the app, in place of a real Connection
 
     def now(self) -> float:
         return self._began + self._memory.time_ms / 1000
 
     def event_loop(self) -> asyncio.AbstractEventLoop:
-        return self._loop.get_loop()
+        """Return the event loop on which async tasks run."""
+        return self._runner.get_loop()
 
     def report(self, report: reporting.Report) -> None:
+        """Store a job's progress at once."""
         reporting.write([report])
 
     def run_loop(self, function: Callable[[], Result]) -> Result:
@@ -69,133 +90,166 @@ class TestCluster(Connection):
         return querythread.run_loop(function)
 
     def patience(self, place: str) -> float:
-        """A heartbeat beside a sleep of a week would otherwise cost a test more than an hour."""
-        return 1 / (1 + self._interrupted[place]) ** 2
+        """Return a share that shrinks each time that an await at this place is interrupted.
+
+        An await holds its job in real time. With a constant share, a heartbeat beside a sleep of a
+        week would make a test take more than an hour.
+        """
+        return 1 / (1 + self._interruptions[place]) ** 2
 
     def note_interrupted(self, place: str) -> bool:
-        self._interrupted[place] += 1
-        return self._interrupted[place] == 1
+        """Count an interruption, and return whether to warn: only the first time for each place."""
+        self._interruptions[place] += 1
+        return self._interruptions[place] == 1
 
     async def awaited(self, request: Callable[[Client], Result]) -> Result:
         return request(self._memory)
 
     def enqueued(self) -> None:
-        if self._is_eager and not self._runs:       # else that run finds the new job
+        """Run the new jobs if the cluster is eager. An active `run` finds them by itself."""
+        if self._is_eager and not self._active_runs:
             self.run()
 
     async def aenqueued(self) -> None:
-        if self._is_eager and not self._runs and "django.db" in sys.modules:
+        will_run_jobs = self._is_eager and not self._active_runs
+        if will_run_jobs and "django.db" in sys.modules:
+            # The jobs must run in the thread that has the test's database transaction.
             from raftnet.tasks.integrations.transactions import in_database_thread
-            await in_database_thread(self.enqueued)()       # which has the test's transaction
+            await in_database_thread(self.enqueued)()
         else:
             self.enqueued()
 
     def close(self) -> None:
-        _outside_any_loop(self._loop.close)
+        _call_outside_event_loop(self._runner.close)
+
+    # --- for the test
 
     def queued(self) -> list[Call[Any]]:
         """Return the calls whose jobs have not ended, oldest first. A call that waits for a
         database's commit is left out."""
-        return _calls([each for each in self._messages() if not (each.origin or self._holds(each))])
+        messages = []
+        for message in self._all_messages():
+            is_dead_letter = bool(message.origin)
+            if not is_dead_letter and not self._waits_for_commit(message):
+                messages.append(message)
+        return _calls_oldest_first(messages)
 
     def done(self) -> list[Call[Any]]:
         """Return the calls that have succeeded, in the order in which they finished."""
-        return self._done[:]
+        return self._done.copy()
 
     def dead(self) -> list[Call[Any]]:
         """Return the calls that have become dead letters, oldest first."""
-        return _calls([each for each in self._messages() if each.origin])
+        return _calls_oldest_first([message for message in self._all_messages() if message.origin])
 
     def run(self, time: Time = 0, raises: bool = True) -> None:
-        """Run every job that is ready or becomes ready within `time`, which passes at once. A
-        task's exception is recorded as in production, and then raised unless `raises` is false.
-        Reject and Retry are not raised."""
-        end_ms = self._memory.time_ms + milliseconds(time, "time")
-        self._runs.append(None)
-        try:
-            _outside_any_loop(lambda: self._run_until(end_ms, raises))
-        finally:
-            self._runs.pop()
+        """Run every job that is ready or becomes ready within `time`, which passes at once.
 
-    def _holds(self, message: Listed) -> bool:
+        A task's exception is recorded as in production, and then raised unless `raises` is false.
+        Reject and Retry are not raised.
+        """
+        end_ms = self._memory.time_ms + milliseconds(time, "time")
+        self._active_runs.append(None)
+        try:
+            _call_outside_event_loop(lambda: self._run_until(end_ms, raises))
+        finally:
+            self._active_runs.pop()
+
+    def _all_messages(self) -> list[Listed]:
+        messages: list[Listed] = []
+        for queue, _ready_count in self.client.queues():
+            _now_ms, page = self.client.queue(queue).inspect(_NO_LIMIT, state="all")
+            messages.extend(page)
+        return messages
+
+    def _waits_for_commit(self, message: Listed) -> bool:
+        """Return whether a message is held until a database transaction commits."""
         marker = oncommit.marker_of(read_body(message.message) or {})
         return marker is not None and self.client.kv_get(marker) is not None
 
-    def _messages(self) -> list[Listed]:
-        return [each for name, _ in self.client.queues()
-                for each in self.client.queue(name).inspect(_ALL, state="all")[1]]
+    # --- in place of a worker pool
 
     def _run_until(self, end_ms: int, raises: bool) -> None:
+        """Run jobs and advance virtual time, until it is `end_ms` and no job is ready."""
         memory = self._memory
         while True:
-            queues = [name for name, ready in memory.queues() if ready and self._has_tasks(name)]
-            has_run = False
-            for name in queues:
-                for message in memory.queue(name).lease(_LEASE_S):
+            queues = [queue for queue, ready_count in memory.queues()
+                      if ready_count and self._should_serve(queue)]
+            has_run_job = False
+            for queue in queues:
+                for message in memory.queue(queue).lease(_LEASE_S):
                     contextvars.copy_context().run(self._run_job, message, raises)
-                    has_run = True
-            if not has_run:
-                due_ms = memory.next_deadline_ms() or end_ms + 1
-                memory.set_time(min(due_ms, end_ms))
-                if due_ms > end_ms:
-                    return
+                    has_run_job = True
+            if has_run_job:
+                continue
 
-    def _has_tasks(self, queue: str) -> bool:
-        """Return whether to serve a queue: one of the app's, or one that `using` has named."""
+            deadline_ms = memory.next_deadline_ms()
+            if deadline_ms is None or deadline_ms > end_ms:
+                memory.set_time(end_ms)
+                return
+            memory.set_time(deadline_ms)
+
+    def _should_serve(self, queue: str) -> bool:
+        """Return whether to run the jobs of a queue.
+
+        Besides the app's queues, this accepts any queue whose next message is a task's call, as
+        after `using(queue=...)`. It then warns, because a pool would not serve that queue.
+        """
         if queue in self._app.queues:
             return True
-        if found := any(not first.origin and read_body(first.message)
-                        for first in self.client.queue(queue).inspect(1)[1]):
-            self.warn_once(f"this test runs the jobs of the queue {queue!r}, but a pool would not "
-                           f"serve it: add app.configure({queue!r})")
-        return found
+        _now_ms, first_messages = self.client.queue(queue).inspect(limit=1)
+        if not first_messages:
+            return False
+        first = first_messages[0]
+        is_dead_letter = bool(first.origin)
+        if is_dead_letter or not read_body(first.message):
+            return False
+        self.warn_once(f"this test runs the jobs of the queue {queue!r}, but a pool would not "
+                       f"serve it: add app.configure({queue!r})")
+        return True
 
     def _run_job(self, message: LeasedMessage, raises: bool) -> None:
+        """Run the task of a leased message, settle the message, and clean up as a pool does."""
         control = control_of(message)
         try:
             with self._stoppable(message):
                 value = self._app(message)
                 if inspect.iscoroutine(value):
-                    value = self._complete(value)
+                    value = self._run_coroutine(value)
         except BaseException as error:
             ending = control.ending(message, error)
-            ending = ACK if is_clean_exit(error) and ending != CANCELLED else ending
+            if is_clean_exit(error) and ending != CANCELLED:
+                ending = ACK
             if not message.settled:
                 settle(message, ending)
-            if not isinstance(error, _FAILURES):        # Ctrl-C, or pytest.fail
+            if not isinstance(error, _JOB_EXCEPTIONS):
                 raise
-            if raises and ending not in (ACK, CANCELLED) and (isinstance(error, TaskError)
-                                                              or not is_request(error)):
+            if raises and _is_failure(error, ending):
                 self._run_on_failure(message)
                 raise
         else:
             if not message.settled:
                 message.ack(value)
+
         if Cause.CANCELLED in control.causes:
             self._memory.complete_cancel(message)
         self._memory.sweep(message)
         if is_acknowledged(message) and control.has_run:
-            self._done += _calls_in([message.data])
-
-    def _complete(self, coroutine: Coroutine[Any, Any, object]) -> object:
-        return self.run_loop(lambda: self._loop.run(coroutine, context=contextvars.copy_context()))
-
-    def _run_on_failure(self, failed: LeasedMessage) -> None:
-        """Call on_failure before the test gets the task's exception."""
-        queue = self._memory.queue(failed.queue)
-        if any((read_body(first.message) or {}).get("task") == NOTICE
-               for first in queue.inspect(1)[1]):
-            for notice in queue.lease(_LEASE_S):
-                self._run_job(notice, True)
+            self._done += _parse_calls([message.data])
 
     @contextlib.contextmanager
     def _stoppable(self, message: LeasedMessage) -> Iterator[None]:
-        """Stop the job when it is cancelled, and at its soft limit in real time."""
-        control, key = control_of(message), JobKeys(message.queue, message.id).stop
+        """Stop the job inside this block when it is cancelled, or at its soft limit in real time.
 
-        def poll() -> None:
-            with contextlib.suppress(MalformedError):       # the queue's name is too long
-                if self._memory.kv_get(key) is not None:
+        Cancelling a running job writes its stop key, so the key is read after every command.
+        """
+        control = control_of(message)
+        stop_key = JobKeys(message.queue, message.id).stop
+
+        def stop_if_cancelled() -> None:
+            # The key is malformed if the queue's name is too long.
+            with contextlib.suppress(MalformedError):
+                if self._memory.kv_get(stop_key) is not None:
                     control.stop(Cause.CANCELLED)
 
         with contextlib.ExitStack() as stack:
@@ -203,32 +257,73 @@ class TestCluster(Connection):
                 interrupter = stack.enter_context(contextlib.closing(Interrupter()))
                 interrupter.begin(control)
                 stack.callback(interrupter.end, control)
-            if soft_s := self._app.describe(message)[1].soft_limit_s:
-                (timer := threading.Timer(soft_s, control.stop, [Cause.SOFT_LIMIT])).start()
+
+            _task_name, policy = self._app.describe(message)
+            if policy.soft_limit_s:
+                timer = threading.Timer(policy.soft_limit_s, control.stop, args=[Cause.SOFT_LIMIT])
+                timer.start()
                 stack.callback(timer.cancel)
-            stack.callback(setattr, self._memory, "after_command", self._memory.after_command)
-            self._memory.after_command = poll
+
+            previous_hook = self._memory.after_command
+            stack.callback(setattr, self._memory, "after_command", previous_hook)
+            self._memory.after_command = stop_if_cancelled
             yield
 
+    def _run_coroutine(self, coroutine: Coroutine[Any, Any, object]) -> object:
+        return self.run_loop(
+            lambda: self._runner.run(coroutine, context=contextvars.copy_context()))
 
-def _calls(messages: list[Listed]) -> list[Call[Any]]:
-    return _calls_in([each.message for each in sorted(messages, key=lambda each: each.id)])
+    def _run_on_failure(self, failed: LeasedMessage) -> None:
+        """Call on_failure before the test gets the task's exception.
+
+        A job's final failure enqueues a notice with a high priority, whose job calls on_failure.
+        """
+        queue = self._memory.queue(failed.queue)
+        _now_ms, first_messages = queue.inspect(limit=1)
+        if not first_messages:
+            return
+        body = read_body(first_messages[0].message)
+        if body and body.get("task") == NOTICE:
+            for notice in queue.lease(_LEASE_S):
+                self._run_job(notice, raises=True)
 
 
-def _calls_in(bodies: list[bytes]) -> list[Call[Any]]:
-    return [Call(body["task"], body["args"], body["kwargs"]) for body in map(read_body, bodies)
-            if body and body["task"] not in builtin.NAMES]
+def _is_failure(error: BaseException, ending: Ending) -> bool:
+    """Return whether a task's exception is one that `run` raises in the test."""
+    if ending in (ACK, CANCELLED):
+        return False
+    # A TaskError is a Reject too, but it reports a mistake in the task.
+    return isinstance(error, TaskError) or not is_request(error)
 
 
-def _outside_any_loop(function: Callable[[], None]) -> None:
-    """Call the function in this thread, or in another one if an event loop is running here."""
-    loop = None
+def _calls_oldest_first(messages: list[Listed]) -> list[Call[Any]]:
+    oldest_first = sorted(messages, key=lambda listed: listed.id)
+    return _parse_calls([listed.message for listed in oldest_first])
+
+
+def _parse_calls(bodies: list[bytes]) -> list[Call[Any]]:
+    """Return the calls in these message bodies. Leave out raftnet's built-in tasks, and messages
+    that are not calls."""
+    calls: list[Call[Any]] = []
+    for data in bodies:
+        body = read_body(data)
+        if body and body["task"] not in builtin.NAMES:
+            calls.append(Call(body["task"], body["args"], body["kwargs"]))
+    return calls
+
+
+def _call_outside_event_loop(function: Callable[[], None]) -> None:
+    """Call the function in this thread, or in another thread if an event loop is running here, as
+    in an async test. A thread can run only one event loop at a time."""
+    running_loop = None
     with contextlib.suppress(RuntimeError):
-        loop = asyncio.get_running_loop()
-    if loop is None:
-        return function()
+        running_loop = asyncio.get_running_loop()
+    if running_loop is None:
+        function()
+        return
+
     if "django.db" in sys.modules:
         from raftnet.tasks.integrations import querythread
         function = querythread.in_thread_of_async_test(function)
-    with ThreadPoolExecutor(1) as thread:
-        return thread.submit(contextvars.copy_context().run, function).result()
+    with ThreadPoolExecutor(max_workers=1) as executor:
+        executor.submit(contextvars.copy_context().run, function).result()

@@ -1,7 +1,11 @@
 """MemoryClient: a Client whose cluster is the nodes' state machine, in this process.
 
-It replaces the two methods by which a Client sends a request. Nothing can happen while a caller
-waits, so no request waits. Schedules do not tick, because the leader does that, not the machine.
+A Client sends every request through one of two methods: `_send` for a command, and `_ask` for a
+question such as a read. This subclass replaces both, and passes the request straight to a Machine.
+
+Two things differ from a real cluster. A request that would wait raises an error, because nothing
+can happen while the caller waits. And schedules do not tick, because that is the work of the leader
+and not of the state machine.
 """
 
 import threading
@@ -28,6 +32,9 @@ from raftnet.wire.frames import Kind
 from raftnet.wire.operations import STATE_VERSION
 
 _ADVICE = "time passes only in cluster.run(), so call that first"
+_NS_PER_MS = 1_000_000
+_TERM = 1               # of every log entry, because there are no elections
+_KEEP_TIME_MS = 0       # the clock never moves back, so this time leaves it unchanged
 
 
 class MemoryClient(Client):
@@ -37,50 +44,61 @@ class MemoryClient(Client):
         super().__init__(Endpoint(("127.0.0.1:1",)))        # never contacted
         self._machine = Machine(MachineConfig(), WireConfig())
         self._machine.state_version = STATE_VERSION
-        self._applying = threading.Lock()
+        self._machine_lock = threading.Lock()
+        # If this is set, it is called after each command, outside the lock.
         self.after_command: Callable[[], None] | None = None
         self.set_time(1)
 
     @property
     def time_ms(self) -> int:
-        """The replicated time."""
+        """The cluster's clock, which only `set_time` moves."""
         return self._machine.time_ms
 
     def next_deadline_ms(self) -> int | None:
-        """Return when the next delay, lease or time to live ends, or a rate allows a delivery."""
-        with self._applying:
-            machine = self._machine
-            rates = [-(-queue.free_ns // 1_000_000)
-                     for queue in machine.executor.queues.by_name.values() if queue.ready()]
-            return min(filter(None, [machine.next_deadline_ms(),
-                                     *(due for due in rates if due > self.time_ms)]), default=None)
+        """Return the next time at which a delay, lease or time to live ends, or a queue's rate
+        limit allows another delivery. Return None if there is no such time."""
+        with self._machine_lock:
+            deadlines_ms = []
+            for queue in self._machine.executor.queues.by_name.values():
+                if queue.ready():
+                    next_delivery_ms = (queue.free_ns + _NS_PER_MS - 1) // _NS_PER_MS   # rounded up
+                    if next_delivery_ms > self.time_ms:
+                        deadlines_ms.append(next_delivery_ms)
+            machine_deadline_ms = self._machine.next_deadline_ms()
+            if machine_deadline_ms:
+                deadlines_ms.append(machine_deadline_ms)
+            return min(deadlines_ms, default=None)
 
     def set_time(self, time_ms: int) -> None:
-        """Move the clock forward."""
+        """Move the clock forward, and let the machine carry out what is due by then."""
         self._apply(time_ms, [])
 
     def sweep(self, message: LeasedMessage) -> None:
-        """Remove what a job has left behind if it has been acknowledged, as a pool does."""
+        """Delete the keys that a job has left behind if it is acknowledged, as a pool does."""
         if is_acknowledged(message):
             self._perform(remove_leftovers(self._caller, message.queue, [message.id]))
 
     def complete_cancel(self, message: LeasedMessage) -> None:
-        """Remove a cancelled job that has been given back, as a pool does."""
+        """Remove a cancelled job whose message is back in its queue, as a pool does."""
         self._perform(cancelling.carry_out(self._caller, message.queue, [message.id]))
 
     def _apply(self, time_ms: int, bodies: list[bytes]) -> list[Any]:
-        with self._applying:
+        """Apply encoded requests as one log entry with this time, and return their replies."""
+        with self._machine_lock:
             batch = commands.encode_batch(max(time_ms, self.time_ms), bodies)
-            return self._machine.apply(encode_entry(
-                self._machine.applied_index + 1, 1, EntryKind.BATCH, batch)).replies
+            index = self._machine.applied_index + 1
+            entry = encode_entry(index, _TERM, EntryKind.BATCH, batch)
+            return self._machine.apply(entry).replies
 
     def _send(self, request: Command[Any], stop: Any = None) -> Any:
         if request.wait_s > 0:
             raise RaftnetError(f"nothing can arrive while a test waits: {_ADVICE}")
-        (reply,) = self._apply(0, [requests.encode_request(requests.NO_SESSION, 1, 0,
-                                                           [request.command])])
-        if (after := self.after_command) is not None:
-            after()
+        body = requests.encode_request(requests.NO_SESSION, first_sequence=1, acknowledged=0,
+                                       commands=[request.command])
+        (reply,) = self._apply(_KEEP_TIME_MS, [body])
+        after_command = self.after_command      # read once, because another thread may reset it
+        if after_command is not None:
+            after_command()
         return result_of(request, requests.decode_reply(reply))
 
     def _ask(self, question: Question[Any]) -> Any:
@@ -89,7 +107,8 @@ class MemoryClient(Client):
         if question.kind != Kind.READ:
             raise RaftnetError("the cluster of a test has no nodes: it serves only queues, keys "
                                "and transactions")
-        with self._applying:
-            reply = requests.encode_read_reply(self._machine.applied_index, *self._machine.read(
-                requests.decode_read(question.body)[1]))
+        with self._machine_lock:
+            _mode, command = requests.decode_read(question.body)
+            status, payload = self._machine.read(command)
+            reply = requests.encode_read_reply(self._machine.applied_index, status, payload)
         return question.read(self._caller, reply)
