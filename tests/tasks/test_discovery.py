@@ -26,8 +26,7 @@ class DiscoveryTest(ProjectCase):
                 "shop/jobs/__main__": "1 / 0", "shop/jobs/tests": "1 / 0"}.items():
             self.write(f"{path}.py", text)
         self.assertEqual(self.python("main.py").stdout.split(), [
-            "shop.jobs.mail.send", "shop.jobs.mail", "True", "main.<lambda>",
-            "raftnet.tasks.serialization.models"])
+            "shop.jobs.mail.send", "shop.jobs.mail", "True", "main.<lambda>"])
         job = self.client.queue("shop").submit(json={"task": "shop.jobs.deep.sms.send"})
         pool = *WORK, "shop:app", "--burst", "--processes", "1"
         self.python(*pool)
