@@ -1,2 +1,7 @@
-"""Code for Django, Sentry and OpenTelemetry. No module here imports its package unless
-the program has imported it first."""
+"""Code for Django, Sentry and OpenTelemetry.
+
+raftnet depends on none of these packages, so a module in this folder is imported only if the
+program already uses its package. A running worker of an earlier release may thus import such a
+module after an upgrade. Keep the names that the earlier release calls
+(tests/upgrade/long_django_pools.py).
+"""
