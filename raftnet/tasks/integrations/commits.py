@@ -1,7 +1,10 @@
-"""Commits: notices if a stored step's writes to a Django database are rolled back.
+"""Django: notices if the database writes of a stored step are rolled back.
 
-Such a step is stored with the entry `uncommitted NAME`, which the commit removes. This module is
-loaded only if the program has imported django.db.
+A step that runs inside `transaction.atomic` is stored before its writes are committed. Such a step
+is stored together with the checkpoint entry `uncommitted NAME`, which the commit removes. An entry
+that remains means that the step's writes may be lost.
+
+This module is loaded only if the program has imported django.db.
 """
 
 import contextlib
@@ -16,58 +19,87 @@ from django.db import connections
 # Not from workflows/: a running worker of 0.2.0 must get its own class Leaving.
 from raftnet.tasks.checkpoints import Checkpoints, Leaving
 
-_WRITE = re.compile(
-    r"(?:[\s(]|--[^\n]*|/\*.*?\*/)*+(?:(?:insert|update|delete|replace|merge|truncate|create|alter"
-    r"|drop|call)\b|with\b.*?[()]\s*+(?:insert|update|delete|merge)\s)", re.IGNORECASE | re.DOTALL)
+_WRITING_SQL = re.compile(r"""
+    (?: [\s(] | --[^\n]* | /\*.*?\*/ )*+        # leading spaces, parentheses and comments
+    (?: (?:insert|update|delete|replace|merge|truncate|create|alter|drop|call) \b
+      | with\b .*? [()] \s*+ (?:insert|update|delete|merge) \s      # in or after a WITH clause
+    )""", re.IGNORECASE | re.DOTALL | re.VERBOSE)
+# The index of the function in each tuple of Django's list `connection.run_on_commit`.
+_FUNCTION = 1
 
 
 class Commits:
-    """The steps of one run that wait for a commit."""
+    """The steps of one run whose database writes wait for a commit."""
 
     def __init__(self, store: Checkpoints) -> None:
         self._store = store
-        self._open: dict[str, dict[Any, Callable[[], None]]] = {}   # by entry and connection
+        # For each step's entry: the connections that have not committed, with our commit callbacks.
+        self._waiting: dict[str, dict[Any, Callable[[], None]]] = {}
 
     @property
     def are_open(self) -> bool:
-        return bool(self._open)
+        """Whether any step still waits for a commit."""
+        return bool(self._waiting)
 
     @contextlib.contextmanager
     def watching(self, entry: str) -> Iterator[set[Any]]:
-        """Run a step, and yield the connections to which it writes in an enclosing transaction."""
-        written: set[Any] = set()
+        """Watch the queries of a step, which runs inside the block.
 
-        def execute(call: Any, sql: Any, parameters: Any, many: bool, context: Any) -> Any:
-            result = call(sql, parameters, many, context)
-            if _WRITE.match(str(sql)):
-                written.add(context["connection"])
+        Yields a set that collects the connections on which the step writes inside a transaction
+        that began before the step. The entry is removed when all of these have committed.
+        """
+        written_connections: set[Any] = set()
+
+        def note_write(execute: Any, sql: Any, parameters: Any, many: bool, context: Any) -> Any:
+            result = execute(sql, parameters, many, context)
+            if _WRITING_SQL.match(str(sql)):
+                written_connections.add(context["connection"])
             return result
 
         with contextlib.ExitStack() as stack:
-            for each in connections.all(initialized_only=True) if settings.configured else ():
-                if each.in_atomic_block:
-                    stack.enter_context(each.execute_wrapper(execute))
-            yield written
-        for each in written:
-            callback = functools.partial(self._committed, entry, each)
-            self._open.setdefault(entry, {})[each] = callback
-            each.on_commit(callback)
-            each.run_on_commit.insert(0, each.run_on_commit.pop())  # another callback may raise
+            if settings.configured:
+                for connection in connections.all(initialized_only=True):
+                    if connection.in_atomic_block:
+                        stack.enter_context(connection.execute_wrapper(note_write))
+            yield written_connections
+        for connection in written_connections:
+            self._wait_for_commit(entry, connection)
 
-    def _committed(self, entry: str, connection: Any) -> None:
-        del self._open[entry][connection]
-        if not self._open[entry]:
-            del self._open[entry]
-            with contextlib.suppress(Leaving):      # the run ends with the store's failure
-                self._store.record({entry: None})
+    def _wait_for_commit(self, entry: str, connection: Any) -> None:
+        callback = functools.partial(self._note_commit, entry, connection)
+        self._waiting.setdefault(entry, {})[connection] = callback
+        connection.on_commit(callback)
+        # Move our callback to the front, because Django skips all callbacks after one that raises.
+        connection.run_on_commit.insert(0, connection.run_on_commit.pop())
+
+    def _note_commit(self, entry: str, connection: Any) -> None:
+        """Remove the step's entry, unless the step still waits for another connection."""
+        del self._waiting[entry][connection]
+        if self._waiting[entry]:
+            return
+        del self._waiting[entry]
+        # If the request fails, the store keeps the error, and the run ends with that error later.
+        with contextlib.suppress(Leaving):
+            self._store.record({entry: None})
 
     def finish(self) -> list[str]:
-        """Return the entries of the steps that were rolled back. A transaction that is still open
-        belongs to a TestCase, which never commits, so its steps count as committed."""
-        for entry, callbacks in list(self._open.items()):
+        """Return the entries of the steps that were rolled back. Call this at the end of the run.
+
+        A rollback discards our callback. If Django still has the callback, the transaction is still
+        open. Such a transaction belongs to a TestCase, which never commits, so its steps count as
+        committed.
+        """
+        for entry, callbacks in list(self._waiting.items()):
             for connection, callback in list(callbacks.items()):
-                others = [each for each in connection.run_on_commit if each[1] is not callback]
-                if len(others) < len(connection.run_on_commit):
-                    connection.run_on_commit[:] = others
-                    self._committed(entry, connection)
-        return list(self._open)
+                if _remove_callback(connection, callback):
+                    self._note_commit(entry, connection)
+        return list(self._waiting)
+
+
+def _remove_callback(connection: Any, callback: Callable[[], None]) -> bool:
+    """Remove a commit callback from a connection. Returns False if the callback was not there."""
+    others = [hook for hook in connection.run_on_commit if hook[_FUNCTION] is not callback]
+    if len(others) == len(connection.run_on_commit):
+        return False
+    connection.run_on_commit[:] = others
+    return True

@@ -1,4 +1,8 @@
-"""Django: replaces a worker's old and broken database connections, as Django does for requests."""
+"""Django: replaces a worker's old and broken database connections, as Django does for requests.
+
+Each thread has its own connections, and only that thread may close them. The queries of all async
+tasks run in one shared thread.
+"""
 
 import contextlib
 import threading
@@ -14,60 +18,83 @@ from django.db.backends.signals import connection_created
 
 from raftnet.client.core.logs import warn
 
-_INITIALIZED = {"initialized_only": True} if django.VERSION >= (4, 1) else {}
-_open = weakref.WeakSet[Any]()      # of all threads
-_lock = threading.Lock()
+# The arguments of `connections.all` that skip the databases which this thread has never used.
+_INITIALIZED_ONLY: dict[str, bool] = {}
+if django.VERSION >= (4, 1):
+    _INITIALIZED_ONLY["initialized_only"] = True
 
-
-def _note(connection: Any, **_: Any) -> None:
-    with _lock:
-        _open.add(connection)
-
-
-connection_created.connect(_note)
-
-
-def _idle() -> list[Any]:
-    with _lock:
-        _open.difference_update([each for each in _open if each.connection is None])
-        return [each for each in _open if not each.in_atomic_block]
-
-
-def close_old() -> None:
-    """Close this thread's connections if they are broken, or older than CONN_MAX_AGE."""
-    for each in connections.all(**_INITIALIZED) if settings.configured else ():
-        if not each.in_atomic_block:
-            _note(each)
-            with contextlib.suppress(Exception):    # a finished job must not be repeated for this
-                each.close_if_unusable_or_obsolete()
-
-
-def _clean_up() -> None:
-    """Roll back the atomic blocks that a job has left open in this thread, and `close_old`."""
-    for connection in connections.all(**_INITIALIZED) if settings.configured else ():
-        if connection.in_atomic_block:
-            warn(f"a job has left a transaction of the database {connection.alias!r} open, so it "
-                 "is rolled back: use transaction.atomic only with `with`, or as a decorator")
-            for _ in range(len(connection.savepoint_ids) + 1):
-                with contextlib.suppress(Exception):
-                    transaction.atomic(connection.alias).__exit__(Exception, None, None)
-    close_old()
-
-
-async def close_shared() -> None:
-    """Do the same in the one thread that runs the queries of all async tasks."""
-    if _open:
-        await sync_to_async(_clean_up)()
+# The connections of all threads. A closed connection stays here until the next job starts.
+_known_connections = weakref.WeakSet[Any]()
+_known_connections_lock = threading.Lock()
 
 
 @contextlib.contextmanager
 def renewing() -> Iterator[None]:
-    """Run a job. It may query in any thread, and a connection can be closed only by its own
-    thread. So Django is told to test each remaining connection before its next use."""
+    """Close this thread's old and broken connections before and after the job in the block.
+
+    The job may also query in other threads, whose connections cannot be closed from here. So Django
+    is told to test each remaining connection before its next use.
+    """
     close_old()
-    for each in _idle():
-        each.health_check_enabled, each.health_check_done = True, False
+    for connection in _idle_connections():
+        connection.health_check_enabled = True
+        connection.health_check_done = False
     try:
         yield
     finally:
-        _clean_up()
+        _clean_up_after_job()
+
+
+def close_old() -> None:
+    """Close this thread's connections if they are broken, or older than CONN_MAX_AGE."""
+    if not settings.configured:
+        return
+    for connection in connections.all(**_INITIALIZED_ONLY):
+        if connection.in_atomic_block:
+            continue
+        _remember(connection)
+        # A finished job must not be repeated because a connection could not be closed.
+        with contextlib.suppress(Exception):
+            connection.close_if_unusable_or_obsolete()
+
+
+async def close_shared() -> None:
+    """Clean up the connections of the shared thread that runs the queries of async tasks."""
+    if _known_connections:
+        await sync_to_async(_clean_up_after_job)()
+
+
+def _clean_up_after_job() -> None:
+    """Roll back the transactions that a job has left open in this thread, and call `close_old`."""
+    if settings.configured:
+        for connection in connections.all(**_INITIALIZED_ONLY):
+            if connection.in_atomic_block:
+                _roll_back(connection)
+    close_old()
+
+
+def _roll_back(connection: Any) -> None:
+    """Warn, and leave each open atomic block of the connection as if the block had raised."""
+    warn(f"a job has left a transaction of the database {connection.alias!r} open, so it "
+         "is rolled back: use transaction.atomic only with `with`, or as a decorator")
+    open_blocks = len(connection.savepoint_ids) + 1     # the outermost block has no savepoint
+    for _ in range(open_blocks):
+        with contextlib.suppress(Exception):
+            transaction.atomic(connection.alias).__exit__(Exception, None, None)
+
+
+def _idle_connections() -> list[Any]:
+    """Forget the closed connections, and return the others that are not in a transaction."""
+    with _known_connections_lock:
+        # Django's attribute `connection` is the connection of the database driver.
+        closed = [known for known in _known_connections if known.connection is None]
+        _known_connections.difference_update(closed)
+        return [known for known in _known_connections if not known.in_atomic_block]
+
+
+def _remember(connection: Any, **_signal_arguments: Any) -> None:
+    with _known_connections_lock:
+        _known_connections.add(connection)
+
+
+connection_created.connect(_remember)

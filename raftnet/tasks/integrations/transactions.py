@@ -1,4 +1,9 @@
-"""Django: calls a function when the open transactions of this thread have committed."""
+"""Django: calls a function when the open transactions of this thread have committed.
+
+A test block is an atomic block that belongs to a test, and not to the code under test: a TestCase
+has opened it, or it encloses `app.testing()`. A hook is a tuple in Django's list
+`connection.run_on_commit`, which holds one commit callback.
+"""
 
 import bisect
 import contextlib
@@ -9,67 +14,111 @@ from asgiref.sync import sync_to_async
 from django.conf import settings
 from django.db import connections, transaction
 
+# Wraps a function for async code. The function runs in the thread that has that code's connections.
 in_database_thread = sync_to_async
-_around_tests: list[Any] = []       # the atomic blocks that enclose an app.testing()
+
+_FUNCTION = 1       # the index of the callback in a hook
+_blocks_around_testing: list[Any] = []      # the atomic blocks that enclose an app.testing()
 
 
-class _Callback:
-    """Calls the function when it has been called once for each database."""
+class _CommitCountdown:
+    """A commit callback for several databases. It calls the function at the last of the commits."""
 
-    def __init__(self, function: Callable[[], None], count: int) -> None:
-        self._function, self._left = function, count
+    def __init__(self, function: Callable[[], None], commits: int) -> None:
+        self._function = function
+        self._commits_left = commits
 
     def __call__(self) -> None:
-        self._left -= 1
-        if not self._left:
+        self._commits_left -= 1
+        if self._commits_left == 0:
             self._function()
 
 
-def _initialized() -> list[Any]:
-    return connections.all(initialized_only=True) if settings.configured else []
-
-
-def _is_of_test(block: Any) -> bool:
-    return block._from_testcase or block in _around_tests
-
-
 def open_ones(is_testing: bool) -> list[Any]:
-    """Return the connections that are in an atomic block which will commit or roll back."""
-    return [each for each in _initialized() if each.in_atomic_block and each.commit_on_exit
-            and not (is_testing and all(map(_is_of_test, each.atomic_blocks)))]
+    """Return this thread's connections that are in an atomic block which will commit or roll back.
+
+    With `is_testing`, test blocks do not count.
+    """
+    open_connections = []
+    for connection in _initialized_connections():
+        # `commit_on_exit` is false if the program manages the transaction without `atomic`.
+        will_commit = connection.in_atomic_block and connection.commit_on_exit
+        if not will_commit:
+            continue
+        if is_testing and _has_only_test_blocks(connection):
+            continue
+        open_connections.append(connection)
+    return open_connections
 
 
 def after_commit(open_connections: list[Any], function: Callable[[], None]) -> None:
-    """The function runs before the program's own callbacks, because Django skips all callbacks
-    after one that raises. Only a TestCase keeps the order, for captureOnCommitCallbacks."""
-    callback = _Callback(function, len(open_connections))
-    for each in open_connections:
-        each.on_commit(callback)
-        if not any(map(_is_of_test, each.atomic_blocks)):
-            bisect.insort(each.run_on_commit, each.run_on_commit.pop(),
-                          key=lambda entry: type(entry[1]) is not _Callback)
+    """Call the function when all of these connections have committed.
+
+    The function runs before the program's own callbacks, because Django skips all callbacks after
+    one that raises. Inside a test block, the callbacks keep their order, which Django's
+    `captureOnCommitCallbacks` relies on.
+    """
+    countdown = _CommitCountdown(function, commits=len(open_connections))
+    for connection in open_connections:
+        connection.on_commit(countdown)
+        if not any(map(_is_test_block, connection.atomic_blocks)):
+            # False sorts first, so our hook goes after our earlier hooks and before all others.
+            our_hook = connection.run_on_commit.pop()
+            bisect.insort(connection.run_on_commit, our_hook, key=_is_foreign_hook)
 
 
 @contextlib.contextmanager
 def testing() -> Iterator[None]:
-    """A test's transaction never commits, so the end of the outermost block inside it counts as the
-    commit. Django has no hook for that."""
-    leave, count = transaction.Atomic.__exit__, len(_around_tests)
+    """Treat the end of the outermost atomic block inside a test's transaction as a commit.
 
-    def leave_and_call(block: Any, *error: Any) -> None:
-        leave(block, *error)
-        each = transaction.get_connection(block.using)
-        if each.in_atomic_block and all(map(_is_of_test, each.atomic_blocks)):
-            entries = each.run_on_commit[:]
-            each.run_on_commit[:] = [one for one in entries if type(one[1]) is not _Callback]
-            for _, callback, *_ in () if each.needs_rollback else entries:
-                if type(callback) is _Callback:
-                    callback()
+    The test's own transaction never commits. Django has no signal for the end of an atomic block,
+    so `Atomic.__exit__` is replaced until the end of the `with` statement.
+    """
+    original_exit = transaction.Atomic.__exit__
+    earlier_block_count = len(_blocks_around_testing)
 
-    _around_tests.extend(block for each in _initialized() for block in each.atomic_blocks)
-    transaction.Atomic.__exit__ = leave_and_call
+    def exit_and_commit(block: Any, *exception_info: Any) -> None:
+        original_exit(block, *exception_info)
+        connection = transaction.get_connection(block.using)
+        if connection.in_atomic_block and _has_only_test_blocks(connection):
+            _simulate_commit(connection)
+
+    for connection in _initialized_connections():
+        _blocks_around_testing.extend(connection.atomic_blocks)
+    transaction.Atomic.__exit__ = exit_and_commit
     try:
         yield
     finally:
-        transaction.Atomic.__exit__ = leave
-        del _around_tests[count:]
+        transaction.Atomic.__exit__ = original_exit
+        del _blocks_around_testing[earlier_block_count:]
+
+
+def _simulate_commit(connection: Any) -> None:
+    """Remove our callbacks from the connection, and call them unless it has to roll back."""
+    hooks = list(connection.run_on_commit)
+    connection.run_on_commit[:] = [hook for hook in hooks if _is_foreign_hook(hook)]
+    if connection.needs_rollback:
+        return
+    for hook in hooks:
+        if not _is_foreign_hook(hook):
+            countdown = hook[_FUNCTION]
+            countdown()
+
+
+def _initialized_connections() -> list[Any]:
+    if not settings.configured:
+        return []
+    return connections.all(initialized_only=True)
+
+
+def _has_only_test_blocks(connection: Any) -> bool:
+    return all(map(_is_test_block, connection.atomic_blocks))
+
+
+def _is_test_block(block: Any) -> bool:
+    return block._from_testcase or block in _blocks_around_testing
+
+
+def _is_foreign_hook(hook: tuple[Any, ...]) -> bool:
+    """Return whether the hook was added by other code than `after_commit`."""
+    return type(hook[_FUNCTION]) is not _CommitCountdown
