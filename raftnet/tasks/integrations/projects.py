@@ -1,4 +1,9 @@
-"""Django: starts a project, and finds the modules and variables that hold its tasks."""
+"""Django: sets up a project, and finds the modules and variables that hold its tasks.
+
+A message names its task by a path, such as `shop.tasks.mail`. A message must not be able to make a
+worker import an arbitrary module. So a worker imports a task's module only if the path is listed,
+which means that the path lies in an installed app, or in one of the backend's MODULES.
+"""
 
 import contextlib
 import importlib
@@ -16,10 +21,12 @@ from raftnet.client.workers.searchedfolders import report_search
 
 
 def is_ready() -> bool:
+    """Return whether Django has finished loading the installed apps."""
     return apps.ready
 
 
 def set_up() -> None:
+    """Set up Django, unless that has already begun."""
     if not apps.loading:
         django.setup()
 
@@ -32,34 +39,58 @@ def task_modules() -> list[str]:
             if module_has_submodule(config.module, "tasks")]
 
 
-def _is_listed(path: str, modules: Sequence[str]) -> bool:
-    return path.startswith(tuple(f"{name}." for name in (
-        *(config.name for config in apps.get_app_configs()), *modules)))
-
-
 def check_module(path: str, modules: Sequence[str], alias: str) -> None:
-    """Raise ImproperlyConfigured unless a task's module is loaded, or a message may import it."""
-    module = path.rpartition(".")[0]
-    if all(part.isidentifier() and part != "__main__" for part in path.split(".")):
-        if module in sys.modules or _is_listed(path, modules):
-            return
-        with contextlib.suppress(Exception):        # the web process may know it from a view
-            importlib.import_module(settings.ROOT_URLCONF)
-        if module in sys.modules:
-            return
-    raise ImproperlyConfigured(
-        f"the task {path!r:.200} is not in a module of an installed app: move it there, or add "
-        f"its module to the option MODULES of TASKS[{alias!r}]")
+    """Raise ImproperlyConfigured unless a task's path is listed, or its module is already loaded.
+
+    `modules` is the option MODULES of the backend with this alias.
+    """
+    if not _is_allowed(path, modules):
+        raise ImproperlyConfigured(
+            f"the task {path!r:.200} is not in a module of an installed app: move it there, or add "
+            f"its module to the option MODULES of TASKS[{alias!r}]")
 
 
-def find_task(path: str, modules: Sequence[str], kind: Any) -> Any:
-    """Return the task of a checked path, also after `mail_task = task(mail)`, or else None."""
+def _is_allowed(path: str, modules: Sequence[str]) -> bool:
+    module_name = path.rpartition(".")[0]
+    for part in path.split("."):
+        if not part.isidentifier() or part == "__main__":
+            return False
+    if module_name in sys.modules or _is_listed(path, modules):
+        return True
+    # The web process may have loaded the module through a view, so load the views here too.
+    with contextlib.suppress(Exception):
+        importlib.import_module(settings.ROOT_URLCONF)
+    return module_name in sys.modules
+
+
+def find_task(path: str, modules: Sequence[str], task_class: Any) -> Any:
+    """Return the task with this path, or None. The path must have passed `check_module`.
+
+    A path names the task's function. The task is usually the variable with the same name, but after
+    `mail_task = task(mail)` it is another variable of the module.
+    """
     module_name, _, name = path.rpartition(".")
-    variables = vars(module := importlib.import_module(module_name))
-    if issubclass(type(found := variables.get(name)), kind):
-        return found
-    # The __getattr__ of any other module might import what a message names.
-    if _is_listed(path, modules) and isinstance(found := getattr(module, name, None), kind):
-        return found
-    return next((each for each in list(variables.values())
-                 if issubclass(type(each), kind) and each.module_path == path), None)
+    module = importlib.import_module(module_name)
+    variables = vars(module)
+
+    # Unlike isinstance, a test of type() does not evaluate Django's lazy objects.
+    variable = variables.get(name)
+    if issubclass(type(variable), task_class):
+        return variable
+
+    # The __getattr__ of a module that is not listed might import whatever a message names.
+    if _is_listed(path, modules):
+        attribute = getattr(module, name, None)
+        if isinstance(attribute, task_class):
+            return attribute
+
+    for variable in list(variables.values()):
+        if issubclass(type(variable), task_class) and variable.module_path == path:
+            return variable
+    return None
+
+
+def _is_listed(path: str, modules: Sequence[str]) -> bool:
+    """Return whether the path lies in an installed app, or in one of these modules."""
+    app_names = [config.name for config in apps.get_app_configs()]
+    return any(path.startswith(f"{name}.") for name in (*app_names, *modules))

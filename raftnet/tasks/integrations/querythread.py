@@ -1,6 +1,8 @@
 """Django: in `app.testing()`, runs all queries in the thread that has the test's transaction.
 
-asgiref sends the queries of async code to the thread that is waiting in `async_to_sync`.
+A query in any other thread would use another connection. It would not see the test's rows, and its
+writes would outlast the test. asgiref sends the queries of async code to the thread that is waiting
+in `async_to_sync`, so the thread with the transaction must be the one that waits there.
 """
 
 import asyncio
@@ -14,37 +16,56 @@ from django.db import connections
 
 
 def run_loop(function: Callable[[], Any]) -> Any:
-    """Call a function that runs an event loop. In a transaction, this thread serves its queries."""
-    if not (settings.configured and any(each.in_atomic_block for each in connections.all())):
+    """Call a function that runs an event loop, and return its result.
+
+    If this thread is in a transaction, the function runs in another thread, and this thread runs
+    the function's queries.
+    """
+    if not _is_in_transaction():
         return function()
     in_other_thread = sync_to_async(_outcome_of, thread_sensitive=False)
     outer_loop = getattr(SyncToAsync.threadlocal, "main_event_loop", None)
     try:
-        return async_to_sync(in_other_thread)(function).result()
+        outcome = async_to_sync(in_other_thread)(function)
+        return outcome.result()
     finally:
         # Otherwise the next async_to_sync would wait for the loop that has just stopped.
         SyncToAsync.threadlocal.main_event_loop = outer_loop
 
 
+def _is_in_transaction() -> bool:
+    if not settings.configured:
+        return False
+    return any(connection.in_atomic_block for connection in connections.all())
+
+
 def in_thread_of_async_test(function: Callable[[], Any]) -> Callable[[], Any]:
-    """Return a wrapper for another thread to call. If Django has started the running async test,
-    the wrapper passes the call on to the thread that waits for that test."""
-    executor = getattr(AsyncToSync.executors, "current", None)
-    if executor is None:
+    """Return a wrapper of the function, for another thread to call.
+
+    Django runs an async test with `async_to_sync`, from the thread that has the test's transaction.
+    The wrapper passes the call on to that thread. Outside such a test, the function itself is
+    returned.
+    """
+    test_executor = getattr(AsyncToSync.executors, "current", None)
+    if test_executor is None:
         return function
 
-    def call() -> Any:
-        AsyncToSync.executors.current = executor
-        return asyncio.run(sync_to_async(_outcome_of)(function)).result()
+    def call_in_test_thread() -> Any:
+        AsyncToSync.executors.current = test_executor
+        outcome = asyncio.run(sync_to_async(_outcome_of)(function))
+        return outcome.result()
 
-    return call
+    return call_in_test_thread
 
 
 def _outcome_of(function: Callable[[], Any]) -> Future[Any]:
-    """Wrap the result, because asyncio gives some exceptions a meaning of its own."""
+    """Call the function, and return a Future with its result or exception.
+
+    An exception must not pass through asyncio, which gives some exceptions a meaning of its own.
+    """
     outcome = Future[Any]()
     try:
         outcome.set_result(function())
-    except BaseException as error:  # noqa: BLE001  # `result` raises it
+    except BaseException as error:  # noqa: BLE001  # Future.result raises it again
         outcome.set_exception(error)
     return outcome
