@@ -1,11 +1,15 @@
 """A backend for django.tasks, and the `app` that runs its tasks in a worker pool (docs/django.md).
+
+In this module, a task is an instance of Django's class Task. Its path is the dotted name of its
+function. An enqueued task is a job with a record, which integrations/records.py describes. The id
+of its result is `QUEUE:ID`, with the id of the job's message.
 """
 
 import contextlib
 import functools
 import importlib
 import json
-from typing import Any
+from typing import Any, NamedTuple
 
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
@@ -35,9 +39,10 @@ from raftnet.tasks.integrations.records import (
     Record,
     Status,
     datetime_of,
+    django_field,
     new_record,
     note_error,
-    plain,
+    plain_json,
     result_of,
 )
 from raftnet.tasks.policies import PolicyOptions, limit_of, policy_of
@@ -47,91 +52,125 @@ from raftnet.tasks.serialization import values
 from raftnet.tasks.workflows.checkpoints import DELAY_MAX_S
 from raftnet.wire.reservedkeys import JobKeys
 
-_DEFAULTS: dict[str, Any] = {"KEEP": "1d", "MODULES": (), "ON_COMMIT": False} | dict.fromkeys(
-    ["TIMEOUT", *map(str.upper, PolicyOptions.__annotations__)])
-_LEVELS = (-50, -10, 0, 1, 10, 50, 100)     # Django's lowest priority in raftnet's levels 1 to 7
+# Every option of the backend, with its default. None leaves an option unset.
+_DEFAULTS: dict[str, Any] = {
+    "KEEP": "1d",
+    "MODULES": (),
+    "ON_COMMIT": False,
+    "TIMEOUT": None,
+    **{name.upper(): None for name in PolicyOptions.__annotations__},
+}
+# The lowest Django priority in each of raftnet's priorities 1 to 7. Anything lower becomes 0.
+_PRIORITY_THRESHOLDS = (-50, -10, 0, 1, 10, 50, 100)
+_ID_DIGITS_MAX = 19     # any number with this many digits fits into a message's 64-bit id
 
 
 class Backend(BaseTaskBackend):
     """The BACKEND of the setting TASKS. docs/django.md lists its OPTIONS."""
 
-    supports_defer = supports_async_task = supports_get_result = supports_priority = True
+    supports_defer = True
+    supports_async_task = True
+    supports_get_result = True
+    supports_priority = True
 
     def __init__(self, alias: str, params: dict[str, Any]) -> None:
         super().__init__(alias, params)
         options = _DEFAULTS | self.options
         if "RETRIES" not in self.options and options["ATTEMPTS"] is None:
             options["RETRIES"] = 0
-        self.retries, self.modules = options["RETRIES"], options["MODULES"]
-        self.keep_s = milliseconds(options["KEEP"], f"the option KEEP of TASKS[{alias!r}]") / 1000
-        invalid = f"TASKS[{alias!r}] has invalid OPTIONS {self.options!r}"
-        if len(options) > len(_DEFAULTS) or not isinstance(self.modules, list | tuple):
-            raise ImproperlyConfigured(f"{invalid}: use only {', '.join(_DEFAULTS)}, with a list "
-                                       "of module names for MODULES")
-        listed = params.get("QUEUES") or ["default"]
-        self.first_queue = listed[0] if isinstance(listed, list | tuple) else min(listed)
+        self.retries = options["RETRIES"]
+        self.modules = options["MODULES"]
         self.on_commit = options["ON_COMMIT"]
+        self.keep_s = milliseconds(options["KEEP"], f"the option KEEP of TASKS[{alias!r}]") / 1000
+
+        error_prefix = f"TASKS[{alias!r}] has invalid OPTIONS {self.options!r}"
+        unknown_options = options.keys() - _DEFAULTS.keys()
+        if unknown_options or not isinstance(self.modules, list | tuple):
+            raise ImproperlyConfigured(f"{error_prefix}: use only {', '.join(_DEFAULTS)}, with a "
+                                       "list of module names for MODULES")
+        self.first_queue = _first_queue(params.get("QUEUES"))       # see _DjangoApp._owner_name
         if not isinstance(self.on_commit, bool):
-            raise ImproperlyConfigured(f"{invalid}: ON_COMMIT must be True or False")
+            raise ImproperlyConfigured(f"{error_prefix}: ON_COMMIT must be True or False")
         try:
             self.timeout_s = limit_of(options, "TIMEOUT")
-            self.policy = policy_of({name.lower(): each for name, each in options.items()}, invalid)
+            task_options = {name.lower(): value for name, value in options.items()}
+            self.policy = policy_of(task_options, error_prefix)
         except (TypeError, MalformedError) as error:
             raise ImproperlyConfigured(str(error)) from None
 
     def bind(self, task: Any, args: Any, kwargs: Any, sent: float | None = None) -> Call[Any]:
-        """Return the call of a task, without a delay. Its worker honours `run_after` anyway."""
+        """Return the call of a task. `sent` is the Unix time of the enqueue.
+
+        The call has no delay. If it arrives before the task's `run_after`, the worker delays it.
+        """
         self.validate_task(task)
-        if self.find(name := task.module_path) is None:     # now, and not after hours of retries
-            raise ImproperlyConfigured(f"a worker cannot find the task {name!r:.200}: assign it to "
+        path = task.module_path
+        # A worker would find the task in the same way. Fail now, and not after hours of retries.
+        if self.find(path) is None:
+            raise ImproperlyConfigured(f"a worker cannot find the task {path!r:.200}: assign it to "
                                        "a variable of the module that defines its function")
-        args, kwargs = plain([args, kwargs], f"the arguments of {name}")
-        return Call(name, args, kwargs, {
-            "queue": task.queue_name, "keep": self.keep_s,
-            "priority": sum(task.priority >= lowest for lowest in _LEVELS),
-            "fields": {"django": {"backend": self.alias, "priority": task.priority,
-                                  "run_after": task.run_after and task.run_after.timestamp(),
-                                  "sent": sent}}})
+        args, kwargs = plain_json([args, kwargs], f"the arguments of {path}")
+        options = {
+            "queue": task.queue_name,
+            "keep": self.keep_s,
+            "priority": sum(task.priority >= threshold for threshold in _PRIORITY_THRESHOLDS),
+            "fields": {"django": django_field(task, self.alias, sent)},
+        }
+        return Call(path, args, kwargs, options)
 
     def enqueue(self, task: Any, args: Any, kwargs: Any) -> Any:
-        now = (connection := app.connection_for(self)).now()
-        (call,) = sending.with_headers([self.bind(task, args, kwargs, now)], app.headers)
-        record = new_record(vars(call) | call.options["fields"])
-        call.options["delay"] = min(max((record["run_after"] or now) - now, 0), DELAY_MAX_S)
-        (id,) = self.on_commit and sending.hold(connection, [call]) or connection.client.execute(
-            [call.operation(now)])[0]
+        """Enqueue a task, and return its TaskResult."""
+        connection = app.connection_for(self)
+        now = connection.now()
+        call = self.bind(task, args, kwargs, now)
+        (call,) = sending.with_headers([call], app.headers)
+        body = {"task": call.task, "args": call.args, "kwargs": call.kwargs}
+        record = new_record(body | call.options["fields"])
+        run_after = record["run_after"] or now
+        call.options["delay"] = min(max(run_after - now, 0), DELAY_MAX_S)
+
+        ids: list[int] = []
+        if self.on_commit:
+            ids = sending.hold(connection, [call])      # holds nothing outside a transaction
+        if not ids:
+            ids = connection.client.execute([call.operation(now)])[0]
+        (id,) = ids
+
         result = result_of(task, id, record, Status.READY)
         signals.task_enqueued.send(type(self), task_result=result)
         connection.enqueued()
         return result
 
     def get_result(self, result_id: str) -> Any:
-        name, _, id = str(result_id).rpartition(":")
+        """Return the current TaskResult with this id. Raises TaskResultDoesNotExist."""
+        queue_name, _, id = str(result_id).rpartition(":")
         try:
-            if self.queues and name not in self.queues or not id.isdecimal() or len(id) > 19:
+            if not self._is_valid_id(queue_name, id):
                 raise LookupError("it is no id of this backend")
-            # In this order, because a record is written before its message leaves the queue.
-            queue = (client := app.connection_for(self).client).queue(name)
-            listed = queue.inspect(1, id=int(id))[1]
-            state, data = queue.job(int(id)).outcome(0)
-            item = client.kv_get(JobKeys(name, int(id)).django_record)
-            body = read_body(listed[0].message) if listed else None
-            if state == "unknown" or not (item or body):
-                raise LookupError("it has expired, or was cancelled before it started")
-            record = item.json() if item else new_record(body or {})
-            task = _backend(record).task_of(name, record)
+            job = _read_job(app.connection_for(self).client, queue_name, id)
+            task = _backend_of(job.record).task_of(queue_name, job.record)
         except (LookupError, ImportError, MalformedError, ImproperlyConfigured) as error:
             raise exceptions.TaskResultDoesNotExist(result_id) from error
-        if state == "done":
-            return result_of(task, int(id), record, Status.SUCCESSFUL, json.loads(data or "null"))
-        if state == "failed" and not record["ended"]:       # it crashed, or was cancelled
-            note_error(record, JobError(data.decode(errors="replace"), state))
-        is_running = item and listed and listed[0].state == "leased"
-        return result_of(task, int(id), record, Status.FAILED if state == "failed" else
-                         Status.RUNNING if is_running else Status.READY)
+
+        if job.state == "done":
+            return_value = json.loads(job.outcome or "null")
+            return result_of(task, int(id), job.record, Status.SUCCESSFUL, return_value)
+        if job.state == "failed":
+            if not job.record["ended"]:     # a crash or a cancel has left no error in the record
+                note_error(job.record, JobError(job.outcome.decode(errors="replace"), job.state))
+            return result_of(task, int(id), job.record, Status.FAILED)
+        if job.is_running:
+            return result_of(task, int(id), job.record, Status.RUNNING)
+        return result_of(task, int(id), job.record, Status.READY)
+
+    def _is_valid_id(self, queue_name: str, id: str) -> bool:
+        """Return whether these are the two parts of an id that this backend could have returned."""
+        if self.queues and queue_name not in self.queues:       # no QUEUES means any queue
+            return False
+        return id.isdecimal() and len(id) <= _ID_DIGITS_MAX
 
     def check_module(self, path: str) -> None:
-        """Raise ImproperlyConfigured unless a message may make us import this task's module."""
+        """Raise ImproperlyConfigured unless a worker may import the module of this task's path."""
         projects.check_module(path, self.modules, self.alias)
 
     def find(self, path: str) -> Any:
@@ -140,140 +179,236 @@ class Backend(BaseTaskBackend):
         return projects.find_task(path, self.modules, base.Task)
 
     def task_of(self, queue: str, record: Record) -> Any:
-        """Return the Django task that a message names, with the options of its enqueue."""
-        if (task := self.find(record["task"])) is None:
+        """Return the task that a record names, with the options of its enqueue."""
+        task = self.find(record["task"])
+        if task is None:
             raise unknown_task_error(f"{record['task']!r:.200}")
         return task.using(backend=self.alias, queue_name=queue, priority=record["priority"],
                           run_after=datetime_of(record["run_after"]))
 
 
-def _backend(record: Record) -> Backend:
-    backend = task_backends[alias := record["backend"] or "default"]
+def _first_queue(queues: Any) -> str:
+    """Return the first name in a backend's QUEUES. For a set, that is the first in the alphabet."""
+    if not queues:
+        return "default"
+    if isinstance(queues, list | tuple):
+        return queues[0]
+    return min(queues)
+
+
+class _StoredJob(NamedTuple):
+    """The facts that the cluster has about an enqueued task."""
+
+    state: str          # of the job, such as "done" or "failed"
+    outcome: bytes      # the return value as JSON, or the reason of the failure
+    record: Record
+    is_running: bool
+
+
+def _read_job(client: Client, name: str, id: str) -> _StoredJob:
+    """Read the job with this id in the queue with this name. Raises LookupError if it is gone."""
+    # The message is read first, because a record is written before its message leaves the queue.
+    queue = client.queue(name)
+    _, messages = queue.inspect(1, id=int(id))
+    state, outcome = queue.job(int(id)).outcome(0)
+    record_item = client.kv_get(JobKeys(name, int(id)).django_record)
+
+    body: dict[str, Any] = {}
+    is_leased = False
+    if messages:
+        body = read_body(messages[0].message) or {}
+        is_leased = messages[0].state == "leased"
+    is_stored = bool(record_item or body)
+    if state == "unknown" or not is_stored:
+        raise LookupError("it has expired, or was cancelled before it started")
+    if record_item:
+        return _StoredJob(state, outcome, record_item.json(), is_running=is_leased)
+    return _StoredJob(state, outcome, new_record(body), is_running=False)
+
+
+def _backend_of(record: Record) -> Backend:
+    """Return the backend that a record names. Raises ImproperlyConfigured if it is not ours."""
+    alias = record["backend"] or "default"
+    backend = task_backends[alias]
     if not isinstance(backend, Backend):
         raise ImproperlyConfigured(f"TASKS[{alias!r}] has another backend: set its BACKEND to "
                                    f"{__name__}.Backend")
     return backend
 
 
-def _write_result(result: Any) -> Record:
-    task = result.task
-    return {"id": result.id, "task": task.module_path, "args": result.args, "kwargs": result.kwargs,
-            "django": {"backend": result.backend, "priority": task.priority,
-                       "run_after": task.run_after and task.run_after.timestamp(),
-                       "sent": result.enqueued_at and result.enqueued_at.timestamp()}}
+def _our_backends() -> list[Backend]:
+    """Return the backends in TASKS that use raftnet, with the alias "default" first."""
+    backends = [backend for backend in task_backends.all() if isinstance(backend, Backend)]
+    return sorted(backends, key=lambda backend: backend.alias != "default")
 
 
-def _read_result(data: Record) -> Any:
-    """Return a step's TaskResult as `enqueue` has returned it."""
-    (queue, _, id), record = data["id"].rpartition(":"), new_record(data)
-    return result_of(_backend(record).task_of(queue, record), int(id), record, Status.READY)
+def _write_result(result: Any) -> dict[str, Any]:
+    """Return a TaskResult as JSON values, so that a step can store the result of an enqueue."""
+    sent = result.enqueued_at
+    if sent:
+        sent = sent.timestamp()
+    return {
+        "id": result.id,
+        "task": result.task.module_path,
+        "args": result.args,
+        "kwargs": result.kwargs,
+        "django": django_field(result.task, result.backend, sent),
+    }
+
+
+def _read_result(stored: dict[str, Any]) -> Any:
+    """Return the TaskResult that `_write_result` has stored, in its state after the enqueue."""
+    queue_name, _, id = stored["id"].rpartition(":")
+    record = new_record(stored)
+    task = _backend_of(record).task_of(queue_name, record)
+    return result_of(task, int(id), record, Status.READY)
 
 
 values.add_handle(base.TaskResult, _write_result, _read_result)
 
 
-def _backends() -> list[Backend]:
-    """Return our backends, with the default one first."""
-    return sorted((each for each in task_backends.all() if isinstance(each, Backend)),
-                  key=lambda each: each.alias != "default")
-
-
-@functools.cache
-def _with_timeout(timeout_s: float) -> Connection:
-    return Connection(lambda: Client(None, timeout_s))
-
-
 class _DjangoApp(App):
-    """Runs Django's tasks, and those of `app.task`. The latter use the default backend's
-    ON_COMMIT and TIMEOUT."""
+    """An App that runs Django's tasks, in addition to the tasks that are declared with `app.task`.
+
+    The tasks of `app.task` use the options ON_COMMIT and TIMEOUT of the default backend, which is
+    the first of `_our_backends`.
+    """
 
     def __init__(self) -> None:
         super().__init__(on_commit=True)
-        self._task_queues.clear()
-        self._deployment = Deployment(self._owner)
-        self._is_prepared = False
+        self._task_queues.clear()       # the queue "default" is served only if something names it
+        self._deployment = Deployment(self._owner_name)
+        self._is_prepared = False       # whether `prepare` has imported the modules `tasks`
 
-    def _owner(self) -> str:
-        """Return a name that a token for the queues may use, and that no other App has."""
-        return next((each.first_queue for each in _backends()), self.name) + "/django"
+    def _owner_name(self) -> str:
+        """Return the name by which this app recognizes its schedules in the cluster.
+
+        The name begins with a queue's name, so that a token for the queues may use keys with that
+        name. The suffix keeps it apart from the name of any other App.
+        """
+        backends = _our_backends()
+        if backends:
+            return backends[0].first_queue + "/django"
+        return self.name + "/django"
 
     @property
     def on_commit(self) -> bool:
-        return any(each.on_commit for each in _backends()[:1])
+        backends = _our_backends()
+        if not backends:
+            return False
+        return backends[0].on_commit
 
     @property
     def connection(self) -> Connection:
-        return self._given or self.connection_for(*(_backends()[:1] if settings.configured else ()))
+        if self._given:
+            return self._given
+        if settings.configured:
+            backends = _our_backends()
+            if backends:
+                return self.connection_for(backends[0])
+        return self.connection_for()
 
     def connection_for(self, backend: Backend | None = None) -> Connection:
-        found, timeout_s = super().connection, backend and backend.timeout_s
-        return _with_timeout(timeout_s) if timeout_s and found is self._own else found
+        """Return the connection for a backend's requests.
+
+        The backend's TIMEOUT does not apply in a worker or a test, which has its own connection.
+        """
+        connection = super().connection
+        if backend and backend.timeout_s and connection is self._own:
+            return _connection_with_timeout(backend.timeout_s)
+        return connection
 
     def bind(self, task: Any, /, *args: Any, **kwargs: Any) -> Call[Any]:
         """Return the call of a Django task, for `schedule`, `set_schedule`, `then` or `gather`."""
         if not hasattr(task, "get_backend"):
             raise TypeError(f"expected a task of django.tasks, not {task!r:.100}: write "
                             "app.bind(task, argument, ...)")
-        if not isinstance(backend := task.get_backend(), Backend):      # as in a test's settings
+        backend = task.get_backend()
+        if not isinstance(backend, Backend):    # a test's settings may choose another backend
             backend = Backend(backend.alias, {"QUEUES": []})
         return backend.bind(task, args, kwargs)
 
     def _call_of(self, given: Any) -> Call[Any]:
-        return self.bind(given) if hasattr(given, "get_backend") else super()._call_of(given)
+        """Also accept a Django task, as its call without arguments."""
+        if hasattr(given, "get_backend"):
+            return self.bind(given)
+        return super()._call_of(given)
 
     @property
     def queues(self) -> list[str]:
-        return sorted({queue for backend in _backends() for queue in backend.queues or [self.name]}
-                      | set(super().queues))
+        names: set[str] = set()
+        for backend in _our_backends():
+            names.update(backend.queues or [self.name])
+        names.update(super().queues)
+        return sorted(names)
 
     def prepare(self) -> None:
-        """Import the modules that may declare schedules. A broken one fails only its own tasks."""
+        """Set up Django, and import the modules that may declare schedules."""
         projects.set_up()
-        for name in () if self._is_prepared else projects.task_modules():
+        if not self._is_prepared:
+            self._import_task_modules()
+            self._is_prepared = True
+        super().prepare()
+
+    def _import_task_modules(self) -> None:
+        """Import the module `tasks` of each installed app. A broken one fails only its tasks."""
+        for name in projects.task_modules():
             try:
                 importlib.import_module(name)
-            except Exception as error:      # noqa: BLE001  # it may be for another task queue
+            except Exception as error:      # noqa: BLE001  # it may be for another task library
                 self._deployment.is_complete = False
                 warn(f"cannot import {name}, so no schedule is removed: {reason_of(error)}")
-        self._is_prepared = True
-        super().prepare()
 
     def deploy(self) -> None:
         try:
             super().deploy()
-        except RefusedError as error:       # a pool's token may cover only some of the queues
+        except RefusedError as error:
+            # A pool's token may cover only some of the queues. That is an error only if the code
+            # declares schedules or queue settings.
             if error.code != ErrorCode.FORBIDDEN or self._deployment.queues:
                 raise
 
-    def _is_djangos(self, body: dict[str, Any]) -> bool:
-        return body["task"] not in self._definitions and body["task"] not in builtin.NAMES and (
-            "." in body["task"] or "django" in body)
+    def _is_django_task(self, body: dict[str, Any]) -> bool:
+        """Return whether a message names a Django task, instead of an App's or a built-in task."""
+        name = body["task"]
+        if name in self._definitions or name in builtin.NAMES:
+            return False
+        return "." in name or "django" in body
 
     def _policy_of(self, body: dict[str, Any]) -> Policy:
-        if self._is_djangos(body):
-            with contextlib.suppress(Exception):        # the run raises it again
-                return _backend(new_record(body)).policy
+        if self._is_django_task(body):
+            with contextlib.suppress(Exception):        # `__call__` meets the same error again
+                return _backend_of(new_record(body)).policy
         return super()._policy_of(body)
 
     def __call__(self, message: LeasedMessage) -> object:
-        if (body := read_body(message.data)) is None or not self._is_djangos(body):
+        body = read_body(message.data)
+        if body is None or not self._is_django_task(body):
             return super().__call__(message)
         try:
-            backend = _backend(new_record(body))
+            backend = _backend_of(new_record(body))
         except ImproperlyConfigured as error:
             return builtin.unable_run(message, body, self, error).call()
         databases.close_old()
         try:
             Delivery(message, body, self, backend).run()
         finally:
-            databases.close_old()       # also after the receivers of task_finished
+            # The receivers of task_finished may have used a connection after the Run's clean-up.
+            databases.close_old()
         return None
 
     async def run_async(self, message: LeasedMessage) -> object:
-        """Run Django's async tasks in a thread too, so that each has its own connections."""
-        if (body := read_body(message.data)) is None or not self._is_djangos(body):
+        """Run each Django task in a thread, even an async one, to give it its own connections."""
+        body = read_body(message.data)
+        if body is None or not self._is_django_task(body):
             return await super().run_async(message)
         return await in_thread(self, message)
+
+
+@functools.cache
+def _connection_with_timeout(timeout_s: float) -> Connection:
+    """Return the Connection that all backends with this TIMEOUT share."""
+    return Connection(lambda: Client(None, timeout_s))
 
 
 app = _DjangoApp()

@@ -1,8 +1,13 @@
-"""Django: runs one message of the backend for django.tasks."""
+"""Django: runs one message of the backend for django.tasks.
+
+A Run calls the task, as for any other job. This module adds the parts that Django expects: the
+task's record (see records.py), the signals task_started and task_finished, and the TaskContext.
+"""
 
 import contextlib
 import os
 import socket
+from types import TracebackType
 from typing import Any
 
 from asgiref.sync import async_to_sync, iscoroutinefunction
@@ -15,26 +20,27 @@ from raftnet.client.workers.attempts import is_clean_exit
 from raftnet.client.workers.interrupting import interruptibly
 from raftnet.errors import RefusedError
 from raftnet.tasks.calls import Operation, dumps
-from raftnet.tasks.integrations.djangoapi import (
-    base,
-    signals,
-)
+from raftnet.tasks.integrations.djangoapi import base, signals
 from raftnet.tasks.integrations.records import (
     Status,
     new_record,
     note_error,
-    plain,
+    plain_json,
     result_of,
 )
-from raftnet.tasks.running.run import Definition, Owner, Run
+from raftnet.tasks.running.definition import Definition, Owner
+from raftnet.tasks.running.run import Run
 from raftnet.tasks.serialization.hints import signature_of
 from raftnet.tasks.serialization.signatures import UNTYPED
 from raftnet.tasks.serialization.wrappers import is_refused_call
 from raftnet.tasks.workflows.checkpoints import DELAY_MAX_S, TaskError
 from raftnet.wire.reservedkeys import JobKeys
 
+# The modules whose frames lie between a worker and the function of a Django task.
 _CALLERS = (*TASK_CALLERS, "django.tasks.", "django.utils.json.", "django_tasks.", "asgiref.",
             "concurrent.futures.")
+_DELAY_MIN_S = 0.001        # the cluster counts delays in milliseconds
+_HOST_NAME_CHARACTERS_MAX = 50
 
 
 class _BadResult(TaskError):
@@ -46,105 +52,176 @@ class Delivery:
 
     def __init__(self, message: LeasedMessage, body: dict[str, Any], app: Owner,
                  backend: Any) -> None:
-        self._message, self._record = message, new_record(body)
-        self._backend, self._key = backend, JobKeys(message.queue, message.id).django_record
-        self._task: Any = None      # stays None if this worker cannot run the message
-        self._value = None
-        self._run = Run(Definition(self._perform, UNTYPED, False, self._backend.policy), message,
-                        body, app, {})
+        self._message = message
+        self._backend = backend
+        self._record = new_record(body)
+        self._key = JobKeys(message.queue, message.id).django_record
+        self._task: Any = None      # Django's Task; stays None if this worker cannot find the task
+        self._return_value = None
+        definition = Definition(self._perform, UNTYPED, is_async=False, policy=backend.policy)
+        self._run = Run(definition, message, body, app, {})
         self._run.is_preparing = True
-        self._keep_s = backend.keep_s if message.is_job else 0      # else nobody can find it
+        # How long the record is kept after the task has finished. `get_result` finds only jobs, so
+        # the record of any other message is deleted at once.
+        self._keep_s = 0
+        if message.is_job:
+            self._keep_s = backend.keep_s
 
     def run(self) -> None:
-        left_s = (self._record["run_after"] or 0) - self._run.connection.now()
-        if left_s >= 0.001:         # it is beyond the longest delay, or the clocks differ
-            self._message.client.execute([{"release": self._message,
-                                           "delay": min(left_s, DELAY_MAX_S)}])
+        """Run the task, or delay the message again if its `run_after` has not come yet."""
+        run = self._run
+        run_after = self._record["run_after"] or 0
+        early_s = run_after - run.connection.now()
+        if early_s >= _DELAY_MIN_S:     # run_after is beyond the longest delay, or clocks differ
+            release = {"release": self._message, "delay": min(early_s, DELAY_MAX_S)}
+            self._message.client.execute([release])
             return
         try:
-            self._run.call()
+            run.call()
         except BaseException as error:
-            if is_request(error) or not (error is self._run.store.failure or is_clean_exit(error)):
+            if self._belongs_in_record(error):
                 self._fail(error)
             raise
-        if self._run.with_ack and not self._run.progress.waits:
-            self._send(signals.task_finished, Status.SUCCESSFUL)
+        # `with_ack` has the final record if the task has returned. A task that waits is suspended.
+        if run.with_ack and not run.progress.waits:
+            self._send_signal(signals.task_finished, Status.SUCCESSFUL)
 
     def _perform(self, /, *args: Any, **kwargs: Any) -> object:
-        message, now = self._message, self._run.connection.now()
-        with self._run.store.guarded():
-            item = message.client.kv_get(self._key)
-        record = self._record = item.json() if item else self._record | {"started": now}
-        is_new = record["ended"] or record["attempt"] != message.deliveries     # else it resumes
-        if is_new:
-            record |= {"attempt": message.deliveries, "attempted": now, "ended": None}
-            record["workers"].append(f"{socket.gethostname()[:50]}:{os.getpid()}")
-        self._run.is_unable = True
-        self._task = task = self._backend.task_of(message.queue, record)
-        _check_arguments(task, args, kwargs)
-        self._run.is_unable = False
-        self._run.is_preparing = False
-        if is_new:
-            self._run.store.execute([self._put(KEPT_S)])
-            self._send(signals.task_started, Status.RUNNING)
-        if task.takes_context:
-            running = result_of(task, message.id, record, Status.RUNNING)
-            args = (base.TaskContext(task_result=running), *args)
+        """Start or resume an attempt, call the task, and return its value. The Run calls this."""
+        run = self._run
+        now = run.connection.now()
+        self._load_record(now)
+        record = self._record
+        # A workflow that continues after a wait is still in the same attempt.
+        is_new_attempt = record["ended"] or record["attempt"] != self._message.deliveries
+        if is_new_attempt:
+            record.update(attempt=self._message.deliveries, attempted=now, ended=None)
+            host = socket.gethostname()[:_HOST_NAME_CHARACTERS_MAX]
+            record["workers"].append(f"{host}:{os.getpid()}")
+
+        # An exception here means that this worker cannot start the task, which waits for a deploy.
+        run.is_unable = True
+        self._task = self._backend.task_of(self._message.queue, record)
+        _check_arguments(self._task, args, kwargs)
+        run.is_unable = False
+        run.is_preparing = False
+
+        if is_new_attempt:
+            run.store.execute([self._record_operation(KEPT_S)])
+            self._send_signal(signals.task_started, Status.RUNNING)
+        if self._task.takes_context:
+            task_result = result_of(self._task, self._message.id, record, Status.RUNNING)
+            args = (base.TaskContext(task_result=task_result), *args)
+
+        # The task is called here, because a helper would add a frame to each stored traceback.
         try:
-            self._value = (async_to_sync(self._run.supervise)(self._acall(args, kwargs))
-                           if iscoroutinefunction(task.func)
-                           else self._stored(interruptibly(task.call, *args, **kwargs)))
+            if iscoroutinefunction(self._task.func):
+                self._return_value = async_to_sync(run.supervise)(self._call_async(args, kwargs))
+            else:
+                self._return_value = self._storable(interruptibly(self._task.call, *args, **kwargs))
         except SystemExit as error:
-            if not (is_clean_exit(error) and self._run.control.is_undisturbed):
+            counts_as_return = is_clean_exit(error) and run.control.is_undisturbed
+            if not counts_as_return:
                 raise
-        except Exception as error:      # noqa: BLE001  # a reason names the first frame's file
-            self._run.is_unable = is_refused_call(task.func, error)
-            trace = error.__traceback__
-            while trace and f"{trace.tb_frame.f_globals.get('__name__')}.".startswith(_CALLERS):
-                trace = trace.tb_next
-            raise error.with_traceback(trace)
-        record["ended"] = self._run.connection.now()
-        self._run.with_ack.append(self._put(self._keep_s))
-        return self._value
+        except Exception as error:      # noqa: BLE001  # raised again with a shorter traceback
+            run.is_unable = is_refused_call(self._task.func, error)
+            raise error.with_traceback(_skip_callers(error.__traceback__))
 
-    async def _acall(self, args: Any, kwargs: Any) -> Any:
-        return self._stored(await self._task.acall(*args, **kwargs))
+        record["ended"] = run.connection.now()
+        run.with_ack.append(self._record_operation(self._keep_s))
+        return self._return_value
 
-    def _stored(self, value: object) -> Any:
+    def _load_record(self, now: float) -> None:
+        """Read the stored record. If there is none, note that the first attempt starts now."""
+        with self._run.store.guarded():
+            item = self._message.client.kv_get(self._key)
+        if item:
+            self._record = item.json()
+        else:
+            self._record["started"] = now
+
+    async def _call_async(self, args: Any, kwargs: Any) -> Any:
+        return self._storable(await self._task.acall(*args, **kwargs))
+
+    def _storable(self, return_value: object) -> Any:
+        """Convert the task's return value to plain JSON values. Raises _BadResult."""
         try:
-            return plain(value, f"the result of {self._task.module_path}")
+            return plain_json(return_value, f"the result of {self._task.module_path}")
         except (TypeError, ValueError, RecursionError) as error:
             raise _BadResult(reason_of(error)) from error
 
+    def _belongs_in_record(self, error: BaseException) -> bool:
+        """Return whether an exception of the run counts as an error of the task.
+
+        Reject and Retry always count. A sys.exit(0) does not, nor does the error with which the
+        checkpoint store has ended the run.
+        """
+        if is_request(error):
+            return True
+        if error is self._run.store.failure:
+            return False
+        return not is_clean_exit(error)
+
     def _fail(self, error: BaseException) -> None:
+        """Store the error in the record, and settle the message.
+
+        The message is settled here instead of by the pool, because task_finished must be sent after
+        the message has become a dead letter.
+        """
         message = self._message
         ending = self._run.control.ending(message, error)
-        if ending.verb == "release" or message.settled or not self._record["attempt"]:
+        if ending.verb == "release" or message.settled:
             return
-        is_last = ending.verb == "reject"
-        note_error(self._record, isinstance(error, _BadResult) and error.__cause__ or error)
+        if not self._record["attempt"]:     # the run has failed before it has read the record
+            return
+
+        if isinstance(error, _BadResult) and error.__cause__:
+            note_error(self._record, error.__cause__)
+        else:
+            note_error(self._record, error)
         self._record["ended"] = self._run.connection.now()
-        with contextlib.suppress(RefusedError):     # it is too large, or the lease is lost
-            message.client.execute([self._put(self._keep_s if is_last else KEPT_S)],
-                                   when=[{"leased": message}])
-        if settle(message, ending) == Outcome.DEAD_LETTERED and self._task is not None:
-            self._send(signals.task_finished, Status.FAILED)
+        ttl_s = KEPT_S
+        if ending.verb == "reject":     # this was the last attempt
+            ttl_s = self._keep_s
+        # The cluster refuses the request if the record is too large, or the lease is lost.
+        with contextlib.suppress(RefusedError):
+            message.client.execute([self._record_operation(ttl_s)], when=[{"leased": message}])
 
-    def _put(self, ttl_s: float) -> Operation:
-        return {"put": self._key, "value": dumps(self._record), "ttl": ttl_s} if ttl_s else {
-            "delete": self._key}
+        outcome = settle(message, ending)
+        if outcome == Outcome.DEAD_LETTERED and self._task is not None:
+            self._send_signal(signals.task_finished, Status.FAILED)
 
-    def _send(self, signal: Any, status: Any) -> None:
-        signal.send_robust(type(self._backend), task_result=result_of(
-            self._task, self._message.id, self._record, status, self._value))
+    def _record_operation(self, ttl_s: float) -> Operation:
+        """Return the operation that stores the record for `ttl_s`, or deletes it if that is 0."""
+        if not ttl_s:
+            return {"delete": self._key}
+        return {"put": self._key, "value": dumps(self._record), "ttl": ttl_s}
+
+    def _send_signal(self, signal: Any, status: Any) -> None:
+        result = result_of(self._task, self._message.id, self._record, status, self._return_value)
+        signal.send_robust(type(self._backend), task_result=result)
 
 
 def _check_arguments(task: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
-    """Raise TypeError if this worker's version of the task has other parameters."""
+    """Raise TypeError if the arguments do not fit this worker's version of the task."""
     if hasattr(task.func, "__wrapped__"):       # a decorator may add or consume arguments
         return
-    context = [None] if task.takes_context else []
+    if task.takes_context:
+        args = (None, *args)        # None stands for the TaskContext
     try:
-        signature_of(task.func).bind(*context, *args, **kwargs)
+        signature_of(task.func).bind(*args, **kwargs)
     except TypeError as error:
         raise TypeError(f"{task.module_path}: {error}") from None
+
+
+def _skip_callers(traceback: TracebackType | None) -> TracebackType | None:
+    """Return the traceback from the task's own function on, without the frames that have called it.
+
+    The reason of a failed attempt names the file of the first frame, which must be the task's file.
+    """
+    while traceback is not None:
+        module_name = traceback.tb_frame.f_globals.get("__name__")
+        if not f"{module_name}.".startswith(_CALLERS):
+            break
+        traceback = traceback.tb_next
+    return traceback

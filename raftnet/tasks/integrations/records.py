@@ -1,8 +1,20 @@
 """Django: the stored record of a task, and its TaskResult.
 
-A task is a job whose message has the further field `django`. Its job key has the state and the
-return value. From its first attempt on, the key `QUEUE/django/ID` has its record: the message's
-fields with the times, workers and errors. A record is written only with the job's lease.
+A Django task is a job whose message has the further field `django`. The job's own key has the state
+and the return value. From the first attempt on, the key `QUEUE/django/ID` has the task's record,
+with the other facts that a TaskResult needs. Only the worker that holds the job's lease writes the
+record.
+
+A record is a JSON object with these fields. Each time is a Unix time, or null.
+
+    task, args, kwargs      the call, as in the message
+    backend, priority       the alias of the backend, and Django's priority
+    run_after, sent         the earliest time to start, and the time of the enqueue
+    attempt                 the number of the latest attempt, or null before the first attempt
+    started                 the start of the first attempt
+    attempted, ended        the start and the end of the latest attempt
+    workers                 HOST:PID of the worker, for each attempt
+    errors                  the arguments of Django's TaskError, for each of the latest failures
 """
 
 import json
@@ -17,39 +29,92 @@ from raftnet.tasks.serialization import values
 
 Status = base.TaskResultStatus
 Record = dict[str, Any]
-_ERRORS_MAX, _TRACEBACK_MAX = 10, 10_000    # a record must fit into one key
+
+# A record must fit into one key, so it keeps only the latest errors, and the end of each traceback.
+_ERRORS_MAX = 10
+_TRACEBACK_CHARACTERS_MAX = 10_000
 
 
-def plain(value: Any, what: str) -> Any:
-    """Return what Django's rules make of a value, also of a subclass such as SafeString."""
-    return values.encode(json.loads(json.dumps(normalize_json(value))), Any, what)
+def plain_json(value: Any, description: str) -> Any:
+    """Convert a value to plain JSON values by Django's rules. `description` is for error messages.
+
+    Django leaves subclasses such as SafeString unchanged, so the value is also written as JSON text
+    and read again.
+    """
+    text = json.dumps(normalize_json(value))
+    return values.encode(json.loads(text), Any, description)
+
+
+def django_field(task: Any, backend_alias: str, sent: float | None) -> dict[str, Any]:
+    """Return the field `django` for the message of a task. `sent` is the time of the enqueue."""
+    run_after = task.run_after
+    if run_after:
+        run_after = run_after.timestamp()
+    return {"backend": backend_alias, "priority": task.priority, "run_after": run_after,
+            "sent": sent}
 
 
 def new_record(body: dict[str, Any]) -> Record:
-    extras = body["django"] if isinstance(body.get("django"), dict) else {}
-    return {name: body[name] for name in ("task", "args", "kwargs")} | {
-        name: extras.get(name) for name in ("backend", "priority", "run_after", "sent")
-    } | dict.fromkeys(("attempt", "started", "attempted", "ended")) | {"workers": [], "errors": []}
-
-
-def datetime_of(unix: float | None) -> datetime | None:
-    return None if unix is None else datetime.fromtimestamp(unix, UTC if settings.USE_TZ else None)
-
-
-def result_of(task: Any, id: int, record: Record, status: Any, value: object = None) -> Any:
-    is_finished = status in (Status.SUCCESSFUL, Status.FAILED)
-    result = base.TaskResult(
-        task=task, id=f"{task.queue_name}:{id}", status=status, backend=task.backend,
-        args=record["args"], kwargs=record["kwargs"], worker_ids=list(record["workers"]),
-        errors=[base.TaskError(**error) for error in record["errors"]],
-        enqueued_at=datetime_of(record["sent"]), started_at=datetime_of(record["started"]),
-        last_attempted_at=datetime_of(record["attempted"]),
-        finished_at=datetime_of(record["ended"] if is_finished else None))
-    object.__setattr__(result, "_return_value", value)
-    return result
+    """Return the record of a task that has not started, from the body of its message."""
+    field = body.get("django")
+    if not isinstance(field, dict):
+        field = {}
+    return {
+        "task": body["task"],
+        "args": body["args"],
+        "kwargs": body["kwargs"],
+        "backend": field.get("backend"),
+        "priority": field.get("priority"),
+        "run_after": field.get("run_after"),
+        "sent": field.get("sent"),
+        "attempt": None,
+        "started": None,
+        "attempted": None,
+        "ended": None,
+        "workers": [],
+        "errors": [],
+    }
 
 
 def note_error(record: Record, error: BaseException) -> None:
-    record["errors"] = [*record["errors"], {
-        "exception_class_path": f"{type(error).__module__}.{type(error).__qualname__}",
-        "traceback": "".join(traceback.format_exception(error))[-_TRACEBACK_MAX:]}][-_ERRORS_MAX:]
+    """Add an exception to the errors of a record, and drop the oldest if there are too many."""
+    error_class = type(error)
+    traceback_text = "".join(traceback.format_exception(error))
+    new_error = {
+        "exception_class_path": f"{error_class.__module__}.{error_class.__qualname__}",
+        "traceback": traceback_text[-_TRACEBACK_CHARACTERS_MAX:],
+    }
+    errors = [*record["errors"], new_error]
+    record["errors"] = errors[-_ERRORS_MAX:]
+
+
+def result_of(task: Any, id: int, record: Record, status: Any, return_value: object = None) -> Any:
+    """Return Django's TaskResult for the task whose message has this id."""
+    finished = None
+    if status in (Status.SUCCESSFUL, Status.FAILED):
+        finished = record["ended"]
+    result = base.TaskResult(
+        task=task,
+        id=f"{task.queue_name}:{id}",
+        status=status,
+        backend=task.backend,
+        args=record["args"],
+        kwargs=record["kwargs"],
+        worker_ids=list(record["workers"]),
+        errors=[base.TaskError(**error) for error in record["errors"]],
+        enqueued_at=datetime_of(record["sent"]),
+        started_at=datetime_of(record["started"]),
+        last_attempted_at=datetime_of(record["attempted"]),
+        finished_at=datetime_of(finished),
+    )
+    # TaskResult is frozen, and its constructor does not take the return value.
+    object.__setattr__(result, "_return_value", return_value)
+    return result
+
+
+def datetime_of(unix_time: float | None) -> datetime | None:
+    """Convert a time of a record to a datetime, which has a time zone only with USE_TZ."""
+    if unix_time is None:
+        return None
+    zone = UTC if settings.USE_TZ else None
+    return datetime.fromtimestamp(unix_time, zone)
