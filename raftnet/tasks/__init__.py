@@ -13,9 +13,8 @@ awaits astep, asleep, areceive and agather (docs/workflows.md). The modules of t
 internal, except `django`.
 """
 
-import sys
-
 from raftnet.client import Cancelled, JobError, Reject, Retry, SoftTimeLimit
+from raftnet.tasks import formerlayout
 from raftnet.tasks.app import App
 from raftnet.tasks.calls import Call
 from raftnet.tasks.job import TaskJob
@@ -23,7 +22,6 @@ from raftnet.tasks.runningjob import RunningJob
 from raftnet.tasks.steps import astep, current, report, step, then
 from raftnet.tasks.task import AsyncTask, Task
 from raftnet.tasks.waits import agather, areceive, asleep, gather, receive, sleep
-from raftnet.tasks.workflows import children, runstate
 from raftnet.tasks.workflows.checkpoints import TaskError
 from raftnet.tasks.workflows.children import ChildError
 
@@ -31,6 +29,4 @@ __all__ = ["App", "AsyncTask", "Call", "Cancelled", "ChildError", "JobError", "R
            "RunningJob", "SoftTimeLimit", "Task", "TaskError", "TaskJob", "agather", "areceive",
            "asleep", "astep", "current", "gather", "receive", "report", "sleep", "step", "then"]
 
-# Pickles and Django's records name ChildError and TimedOut by these former modules.
-sys.modules["raftnet.tasks.children"] = children
-sys.modules["raftnet.tasks.progress"] = runstate
+formerlayout.add_former_names()

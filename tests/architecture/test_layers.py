@@ -68,7 +68,7 @@ _CALLS = {"raftnet.client.calls"} | _RULES
 _BLOCKING = {"raftnet.client.blocking", "raftnet.client.base"} | _CALLS
 _CLIENT = {"raftnet.client", "raftnet.storage.syncing"} | _BELOW_CLIENT
 # The layers of raftnet.tasks, from the bottom up. Its public classes and testing/ may import all.
-_SERIALIZATION = {"raftnet.tasks.serialization"} | _CLIENT
+_SERIALIZATION = {"raftnet.tasks.serialization", "raftnet.tasks.formerlayout"} | _CLIENT
 _TASK_BASICS = {f"raftnet.tasks.{name}" for name in (
     "calls", "connection", "headers", "policies", "runningjob", "tracing")}
 _BELOW_WORKFLOWS = _TASK_BASICS | _SERIALIZATION
@@ -138,12 +138,13 @@ FLOORS = {
     "raftnet.tasks": {"raftnet.tasks"} | _CLIENT,
     **{module: _BELOW_WORKFLOWS for module in _TASK_BASICS},
     "raftnet.tasks.tracing": {"raftnet.tasks.integrations.spans"} | _BELOW_WORKFLOWS,
+    "raftnet.tasks.formerlayout": set(),
     "raftnet.tasks.serialization": _SERIALIZATION,
     "raftnet.tasks.workflows": _WORKFLOWS,
     "raftnet.tasks.workflows.aio": _WORKFLOWS,
     "raftnet.tasks.delivery": _DELIVERY,
     "raftnet.tasks.running": _RUNNING,
-    "raftnet.tasks.integrations": {"raftnet.tasks.checkpoints"} | _RUNNING,
+    "raftnet.tasks.integrations": _RUNNING,
     "raftnet.tasks.testing.memory": _CLIENT | _MACHINE,
     "raftnet.report": _REPORT,
     "raftnet.cli": {"raftnet.cli"} | _REPORT,

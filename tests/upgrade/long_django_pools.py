@@ -27,7 +27,8 @@ SECRET_KEY = "test"
 INSTALLED_APPS = ["shop"]
 DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "db.sqlite3"}}
 TASKS = {"default": {"BACKEND": "raftnet.tasks.django.Backend", "QUEUES": ["shop"],
-                     "OPTIONS": {"ON_COMMIT": True}}}
+                     "OPTIONS": {"ON_COMMIT": True}},
+         "other": {"BACKEND": "raftnet.tasks.django.Backend", "QUEUES": ["other"]}}
 """
 # Tells the test a worker's process id without a job, which would import the late modules.
 SETUP = """
@@ -100,6 +101,11 @@ def fail():
     raise ValueError(f"no route in {os.getpid()}")
 
 @task
+def enqueue_django_task():
+    from shop.late import greet         # in a pool of an App, this first loads Django's backend
+    return step("enqueue", greet.enqueue).id
+
+@task
 def describe_worker():
     classes, waiting = set(), [BaseException]
     while waiting:
@@ -107,7 +113,17 @@ def describe_worker():
         waiting += waiting.pop().__subclasses__()
     return {"pid": os.getpid(),
             "classes named Leaving": sum(kind.__name__ == "Leaving" for kind in classes),
-            "has workflows": "raftnet.tasks.workflows" in sys.modules}
+            "has new modules": "raftnet.tasks.workflows.children" in sys.modules}
+"""
+LATE = """
+import importlib
+import django
+
+package = importlib.import_module("django.tasks" if django.VERSION >= (6,) else "django_tasks")
+
+@package.task(backend="other", queue_name="other")
+def greet():
+    pass
 """
 
 
@@ -142,13 +158,13 @@ class UpgradedFolderTest(unittest.TestCase):
 
         self.check_jobs(old_pid)
         self.assertEqual(self.result_of("describe_worker"),
-                         {"pid": old_pid, "classes named Leaving": 1, "has workflows": False})
+                         {"pid": old_pid, "classes named Leaving": 1, "has new modules": False})
 
         os.kill(old_pid, signal.SIGKILL)
         new_pid = self.next_worker()
         self.check_jobs(new_pid)
         self.assertEqual(self.result_of("describe_worker"),
-                         {"pid": new_pid, "classes named Leaving": 1, "has workflows": True})
+                         {"pid": new_pid, "classes named Leaving": 1, "has new modules": True})
 
         pool.terminate()
         self.assertEqual(pool.wait(LIMIT_S), 0, self.log())
@@ -167,13 +183,15 @@ class UpgradedFolderTest(unittest.TestCase):
         self.assertRegex(self.failure_of("fail"),
                          rf"ValueError: no route in {pid} \(shop/tasks.py:\d+\)")
 
+        self.assertRegex(self.result_of("enqueue_django_task"), r"^other:\d+$")
+
         notes = self.database.execute("select text from notes where pid = ?", [pid]).fetchall()
         self.assertCountEqual(notes, [("step",), ("confirmed",), ("async",)])
 
     def write_project(self, jobs):
         (self.folder / "shop").mkdir()
         files = {"settings.py": SETTINGS, "workersetup.py": SETUP, "jobs.py": jobs,
-                 "shop/__init__.py": "", "shop/tasks.py": TASKS}
+                 "shop/__init__.py": "", "shop/tasks.py": TASKS, "shop/late.py": LATE}
         for path, text in files.items():
             (self.folder / path).write_text(text, "utf-8")
 

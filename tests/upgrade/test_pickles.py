@@ -6,7 +6,8 @@ import sys
 import tempfile
 import unittest
 
-from raftnet import client
+from raftnet import client, tasks
+from raftnet.tasks.workflows.runstate import TimedOut
 from tests.upgrade import programs
 
 VALUES = """[client.Message(1, b"a"), client.LeasedMessage(2, b"b", 3, 1), client.QueueSize(4, 5),
@@ -17,6 +18,11 @@ import pickle, sys
 sys.path.insert(0, sys.argv[1])
 from raftnet import client
 pickle.dump({VALUES}, sys.stdout.buffer)
+"""
+ECHO = """
+import pickle, sys
+sys.path.insert(0, sys.argv[1])
+pickle.dump(pickle.load(sys.stdin.buffer), sys.stdout.buffer)
 """
 
 
@@ -30,6 +36,17 @@ class PicklesTest(unittest.TestCase):
         expected = eval(VALUES, {"client": client})
         self.assertEqual(loaded, expected)
         self.assertEqual(list(map(type, loaded)), list(map(type, expected)))
+
+
+class TaskExceptionsTest(unittest.TestCase):
+    def test_they_travel_between_0_2_0_and_today_in_both_directions(self):
+        folder = self.enterContext(tempfile.TemporaryDirectory())
+        programs.unpack(programs.VERSION_0_2_0, folder)
+        errors = [tasks.TaskError("a"), tasks.ChildError("b"), TimedOut("c")]
+        echoed = subprocess.check_output([sys.executable, "-P", "-c", ECHO, folder],
+                                         input=pickle.dumps(errors))
+        self.assertEqual([(type(error), error.reason) for error in pickle.loads(echoed)],
+                         [(type(error), error.reason) for error in errors])
 
 
 if __name__ == "__main__":

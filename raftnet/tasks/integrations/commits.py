@@ -16,8 +16,7 @@ from typing import Any
 from django.conf import settings
 from django.db import connections
 
-# Not from workflows/: a running worker of 0.2.0 must get its own class Leaving.
-from raftnet.tasks.checkpoints import Checkpoints, Leaving
+from raftnet.tasks.workflows.checkpoints import Checkpoints, Leaving
 
 _WRITING_SQL = re.compile(r"""
     (?: [\s(] | --[^\n]* | /\*.*?\*/ )*+        # leading spaces, parentheses and comments

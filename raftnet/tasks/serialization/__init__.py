@@ -11,3 +11,7 @@ docs/values.md has the rules. From the top down, the modules are:
 - `scalars` has the JSON forms of types such as datetime, and `conversion` has the state and the
   errors that all converters share. `hints`, `parts` and `stackroom` are utilities.
 """
+
+from raftnet.tasks import formerlayout
+
+formerlayout.reuse_loaded_modules()

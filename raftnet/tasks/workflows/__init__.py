@@ -3,3 +3,7 @@
 The functions that a task calls are in ../steps.py and ../waits.py. docs/internals/workflows.md
 defines the stored entries.
 """
+
+from raftnet.tasks import formerlayout
+
+formerlayout.reuse_loaded_modules()

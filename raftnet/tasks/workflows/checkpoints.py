@@ -58,7 +58,7 @@ _CLUSTER_LIMITS = ("keys_max", "dedup_ids_max", "kept_reply_bytes_max")     # no
 class TaskError(Reject):
     """A task has broken a rule or a size limit, so a retry would only repeat its work."""
 
-    __module__ = "raftnet.tasks.checkpoints"        # the name in pickles and Django's records
+    __module__ = "raftnet.tasks.checkpoints"        # see ../formerlayout.py
 
 
 class Leaving(BaseException):

@@ -59,7 +59,7 @@ Entry = dict[str, Any]
 class ChildError(Reject):
     """A child of `gather` has failed. Unless the task catches this, it becomes a dead letter."""
 
-    __module__ = "raftnet.tasks.children"        # the name in pickles and Django's records
+    __module__ = "raftnet.tasks.children"        # see ../formerlayout.py
 
 
 # --- in the parent

@@ -23,7 +23,7 @@ DELAY_MIN_S = 0.001     # the shortest delay of a message
 class TimedOut(Reject, TimeoutError):
     """The stored timeout of a wait. It is a Reject, because a retry would raise it again."""
 
-    __module__ = "raftnet.tasks.progress"        # the name in pickles and Django's records
+    __module__ = "raftnet.tasks.progress"        # see ../formerlayout.py
 
 
 @dataclass(frozen=True)

@@ -10,6 +10,7 @@ import contextlib
 import contextvars
 import logging
 import random
+import sys
 from collections import Counter
 from unittest import mock
 
@@ -35,7 +36,8 @@ def problems(seed, features=programs.FEATURES, libraries=(raftnet.tasks,), count
                 logging.getLogger(name), "handle",
                 lambda record: simulation.problems.append(f"logged: {record.getMessage()}")))
         for library in libraries:       # else the parent's timer would hide a lost wake-up
-            stack.enter_context(mock.patch.object(library.children, "CHECK_S_MIN", 600))
+            children = sys.modules[library.ChildError.__module__]
+            stack.enter_context(mock.patch.object(children, "CHECK_S_MIN", 600))
         virtualloop.run(simulation.run(), seed)
     if counts is not None:
         counts.update(simulation.counts)
