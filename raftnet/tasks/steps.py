@@ -15,11 +15,12 @@ from raftnet.tasks.calls import CALLS_LIMIT, Call, UniqueError, dumps, listed
 from raftnet.tasks.running.run import UNCOMMITTED, Run, active
 from raftnet.tasks.runningjob import RunningJob
 from raftnet.tasks.serialization import notes, values
-from raftnet.tasks.serialization.roundtrip import HANDLES, show
+from raftnet.tasks.serialization.conversion import show
+from raftnet.tasks.serialization.roundtrip import HANDLES
 from raftnet.tasks.serialization.signatures import result_annotation
 from raftnet.tasks.workflows import parts
 from raftnet.tasks.workflows.checkpoints import Leaving, TaskError
-from raftnet.tasks.workflows.runstate import TIME, Step, enclosing
+from raftnet.tasks.workflows.runstate import TIME, Step, enclosing_steps
 
 Parameters = ParamSpec("Parameters")
 Result = TypeVar("Result")
@@ -65,7 +66,7 @@ def then(*calls: Call[Any]) -> None:
     """Enqueue the calls together with this job's acknowledgement: once if the job succeeds, and
     otherwise never."""
     run = running()
-    if enclosing.get():
+    if enclosing_steps.get():
         raise TaskError("then() is called inside a step, which later runs skip: call it after "
                         "the step")
     run.follow_ups += [call.operation(run.connection.now()) for call in checked_calls(calls)]
@@ -91,7 +92,7 @@ def step(name: str, function: Callable[Parameters, Result], /, *args: Parameters
     """Call the function and store its result. Later runs of this job get the result without a call.
     The function's return annotation restores its type."""
     run = running()
-    with run.progress.named("step", name) as key:
+    with run.state.named("step", name) as key:
         annotation = result_annotation(function)
         uncommitted_key = UNCOMMITTED + name
         if key not in run.store.entries:
@@ -99,7 +100,7 @@ def step(name: str, function: Callable[Parameters, Result], /, *args: Parameters
             if run.needs_expiry:
                 run.read_expiry()
             run.before_step()
-            with run.progress.step(key) as running_step:
+            with run.state.step(key) as running_step:
                 with run.watching_commits(uncommitted_key) as needs_commit:
                     value = interruptibly(function, *args, **kwargs)
                     entries = _encode_result(run, running_step, name, annotation, value)
@@ -120,7 +121,7 @@ async def astep(name: str, function: Callable[Parameters, Awaitable[Result]], /,
     store = run.store
     async with scheduler.calling("step", name) as key:
         annotation = result_annotation(function)
-        await scheduler.turn(key)
+        await scheduler.wait_for_turn(key)
         if key not in store.entries:
             _check_function("astep", name, function)
             if run.needs_expiry:
@@ -134,7 +135,7 @@ async def astep(name: str, function: Callable[Parameters, Awaitable[Result]], /,
                 except BaseException:
                     # The time entry gives a failed step its place in the order of a replay.
                     if TIME + key not in store.entries:
-                        store.note_for_later_runs(run.progress.time_entry(key, running_step.began))
+                        store.note_for_later_runs(run.state.time_entry(key, running_step.began))
                     raise
                 entries = _encode_result(run, running_step, name, annotation, value)
                 await scheduler.request(store.record, entries)
@@ -156,7 +157,7 @@ def _encode_result(run: Run, step: Step, name: str, annotation: Any, value: obje
 
     Functions such as uuid4 and datetime.now have no annotation. So if such a function returns a
     scalar or a job, the name of that type is stored after the result."""
-    if step not in run.progress.running:        # its function has caught Leaving
+    if step not in run.state.running:        # its function has caught Leaving
         raise Leaving
     if inspect.iscoroutine(value):
         value.close()
@@ -184,7 +185,7 @@ def _encode_result(run: Run, step: Step, name: str, annotation: Any, value: obje
     entries: Entries = {step.key: [data]}
     if type_name is not None:
         entries[step.key].append(type_name)
-    entries |= run.progress.time_entry(step.key, step.began)
+    entries |= run.state.time_entry(step.key, step.began)
     if note:
         entries[_NOTES + step.key] = notes.pack(note)
     return entries

@@ -21,7 +21,7 @@ from raftnet.tasks.serialization.signatures import Signature
 from raftnet.tasks.steps import checked_calls, running
 from raftnet.tasks.workflows import children, matching
 from raftnet.tasks.workflows.checkpoints import Leaving, TaskError
-from raftnet.tasks.workflows.runstate import Pending, enclosing, is_due
+from raftnet.tasks.workflows.runstate import Pending, enclosing_steps, is_due
 
 Result = TypeVar("Result")
 Timeout = Time | datetime | None
@@ -31,15 +31,15 @@ _Check = Callable[[Run, str], Any]      # takes the run and the wait's key
 def _wait(kind: str, name: str, check: _Check) -> Any:
     """Return the value of a wait that is over. Otherwise raise Leaving, to suspend the job."""
     run = running()
-    with run.progress.named(kind, name) as key:
+    with run.state.named(kind, name) as key:
         run.inbox.is_fresh = False
-        result = run.progress.check(key, lambda: check(run, key))
+        result = run.state.check(key, lambda: check(run, key))
         if not isinstance(result, Pending):
             return result
-        if run.loops.has_branches:
+        if run.loops.has_several_branches:
             run.warn_once(f"{kind}() stops all parallel branches: write `await a{kind}(...)`")
-        run.progress.waits[key] = result
-        run.progress.abandon(enclosing.get())
+        run.state.waits[key] = result
+        run.state.abandon(enclosing_steps.get())
         raise Leaving
 
 

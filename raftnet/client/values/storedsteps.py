@@ -22,32 +22,39 @@ class Head(NamedTuple):
 
     @classmethod
     def decode(cls, value: bytes) -> "Head":
-        """Raises ValueError."""
+        """Parse the key's value. Raises ValueError."""
         if not value.startswith(b"parts "):
             return cls(value)
-        first, _, tail = value.partition(b"\n")
-        _, parts, written = first.split()
+        first_line, _, tail = value.partition(b"\n")
+        _, parts, written = first_line.split()
         return cls(tail, int(parts), int(written))
 
     def encode(self) -> bytes:
-        """With parts, the value is not JSON. So a worker of 0.1.0 fails, and repeats no step."""
-        first = b"parts %d %d\n" % (self.parts, self.written)
-        return first + self.tail if self.parts else self.tail
+        """Return the key's value. With parts it is not JSON, so that a worker of 0.1.0 fails
+        instead of repeating the steps."""
+        if not self.parts:
+            return self.tail
+        return b"parts %d %d\n" % (self.parts, self.written) + self.tail
 
-    def entries(self, parts: Iterable[tuple[bytes, int, bytes]]) -> Entries:
+    def entries(self, listing: Iterable[tuple[bytes, int, bytes]]) -> Entries:
         """Return the entries, given the listing of the parts. Raises ValueError."""
         lines = [self.tail]
         if self.parts:
-            found = {int(key.rpartition(b"/p")[2]): value for key, _, value in parts}
-            if not all(number in found for number in range(self.parts)):
-                raise ValueError("a part has expired or was deleted")
-            lines = b"".join([*map(found.__getitem__, range(self.parts)), self.tail]).splitlines()
+            lines = (self._joined_parts(listing) + self.tail).splitlines()
         entries: Entries = {}
-        for changes in map(json.loads, lines):
+        for line in lines:
+            changes = json.loads(line)
             if type(changes) is not dict:
                 raise ValueError("they are not a JSON object")
             update(entries, changes)
         return entries
+
+    def _joined_parts(self, listing: Iterable[tuple[bytes, int, bytes]]) -> bytes:
+        by_number = {int(key.rpartition(b"/p")[2]): value for key, _, value in listing}
+        try:
+            return b"".join([by_number[number] for number in range(self.parts)])
+        except KeyError:
+            raise ValueError("a part has expired or was deleted") from None
 
 
 def update(entries: Entries, changes: Mapping[str, Any]) -> None:

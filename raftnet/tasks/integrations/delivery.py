@@ -83,7 +83,7 @@ class Delivery:
                 self._fail(error)
             raise
         # `with_ack` has the final record if the task has returned. A task that waits is suspended.
-        if run.with_ack and not run.progress.waits:
+        if run.with_ack and not run.state.waits:
             self._send_signal(signals.task_finished, Status.SUCCESSFUL)
 
     def _perform(self, /, *args: Any, **kwargs: Any) -> object:

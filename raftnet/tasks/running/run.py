@@ -43,7 +43,7 @@ from raftnet.tasks.workflows import children, settling
 from raftnet.tasks.workflows.checkpoints import Checkpoints, Leaving, TaskError
 from raftnet.tasks.workflows.events import Inbox
 from raftnet.tasks.workflows.expiry import can_expire
-from raftnet.tasks.workflows.runstate import Pending, Progress, enclosing
+from raftnet.tasks.workflows.runstate import Pending, RunState, enclosing_steps
 
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
@@ -85,7 +85,7 @@ class Run:
         self._attempt = message.deliveries
 
         self.store = Checkpoints(message, self.connection.now)
-        self.progress = Progress(self.store)
+        self.state = RunState(self.store)
         self.inbox = Inbox(self.store)
         self.control = self.store.control
         self.control.policy = task.policy
@@ -131,7 +131,7 @@ class Run:
         # Several threads may append at once. They all get the first item, without a lock.
         if not self._loops:
             from raftnet.tasks.workflows.aio.loops import Loops
-            self._loops.append(Loops(self.progress, self.inbox, self.connection, self._thread))
+            self._loops.append(Loops(self.state, self.inbox, self.connection, self._thread))
         return self._loops[0]
 
     @property
@@ -179,7 +179,7 @@ class Run:
             self._fail(error)
             raise
         finally:
-            self.progress.has_returned = True
+            self.state.has_returned = True
             self.in_process.discard(self)
             active.reset(token)
 
@@ -277,7 +277,7 @@ class Run:
                 value = await self.loops.supervise(coroutine)
                 self._check_outcome(value)
                 return value
-        if self.progress.waits:     # the hooks must not see Leaving, but the caller must
+        if self.state.waits:     # the hooks must not see Leaving, but the caller must
             raise Leaving
 
     @contextlib.contextmanager
@@ -296,7 +296,7 @@ class Run:
             # The pool would acknowledge the message without that transaction.
             raise RuntimeError("a task with steps or follow-ups called sys.exit(): return instead"
                                ) from error
-        if self.progress.waits or self.store.failure:
+        if self.state.waits or self.store.failure:
             if _comes_from_leaving(error):
                 return
         elif isinstance(error, Leaving):
@@ -313,7 +313,7 @@ class Run:
         """Raise an error that fails the job although its function has returned: a failed
         checkpoint, or a result that cannot be stored. Call it inside the hooks, so they see it."""
         self._raise_checkpoint_failure()
-        if self._hooks and self.message.is_job and not self.progress.waits:
+        if self._hooks and self.message.is_job and not self.state.waits:
             try:
                 self._result = self._encode_result(value)
             except TaskError as error:
@@ -343,7 +343,7 @@ class Run:
                 self._raise_pending_exception()
         elif Cause.SHUTDOWN in causes:
             is_in_transaction = self._commits is not None and self._commits.are_open
-            if not (enclosing.get() or is_in_transaction):
+            if not (enclosing_steps.get() or is_in_transaction):
                 self._leave_for_shutdown()
 
     def _raise_pending_exception(self) -> None:
@@ -359,7 +359,7 @@ class Run:
             return
         attempts = self.task.policy.attempts
         if attempts is None:        # a wait that is over at once releases the message for free
-            self.progress.waits["shutdown"] = Pending(self.store.now())
+            self.state.waits["shutdown"] = Pending(self.store.now())
             raise Leaving
         if self.message.deliveries < attempts:
             self.store.fail(_Shutdown(0, ending_of(Cause.SHUTDOWN).reason))
@@ -398,7 +398,7 @@ class Run:
             with self._catching_leaving():
                 for key in self._commits.finish():
                     self.fail_uncommitted(key)
-        if self.progress.waits:
+        if self.state.waits:
             self._suspend()
             return None
 
@@ -420,7 +420,7 @@ class Run:
         if Cause.CANCELLED in self.control.causes:
             raise Cancelled
         with self._catching_leaving():
-            settling.suspend(self.store, self.inbox, self.progress.waits)
+            settling.suspend(self.store, self.inbox, self.state.waits)
 
     def _acknowledge(self, result: object) -> None:
         """Acknowledge the message in one transaction with the follow-ups. Then wake the parent."""

@@ -9,7 +9,7 @@ docs/values.md has the rules. From the top down, the modules are:
 - `converters` chooses the converter for an annotation. The converters are in `classes`,
   `containers`, `records`, `unions`, `models` and `plainjson`.
 - `scalars` has the JSON forms of types such as datetime, and `conversion` has the state and the
-  errors that all converters share. `hints`, `parts` and `stackroom` are utilities.
+  errors that all converters share. `hints`, `contents` and `stackroom` are utilities.
 """
 
 from raftnet.tasks import formerlayout

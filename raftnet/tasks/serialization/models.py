@@ -17,14 +17,14 @@ from pathlib import PurePath
 from typing import Any
 
 from raftnet.tasks.serialization import notes
-from raftnet.tasks.serialization.conversion import CONVERSION, Misfit, Mode, Place
-from raftnet.tasks.serialization.parts import (
+from raftnet.tasks.serialization.contents import (
     ATOMS,
     fields_of,
     is_model,
     is_root_model,
     parts_of,
 )
+from raftnet.tasks.serialization.conversion import CONVERSION, Misfit, Mode, Place
 from raftnet.tasks.serialization.plainjson import convert_untyped
 from raftnet.tasks.serialization.roundtrip import compare
 from raftnet.tasks.serialization.scalars import FORMS, Form, has_number

@@ -17,7 +17,7 @@ from decimal import Decimal
 from typing import Any
 from zoneinfo import ZoneInfoNotFoundError
 
-from raftnet.tasks.serialization.parts import (
+from raftnet.tasks.serialization.contents import (
     ATOMS,
     COLLECTIONS,
     UNMATCHED,

@@ -11,6 +11,7 @@ import re
 from collections import abc
 from typing import Any
 
+from raftnet.tasks.serialization.contents import COLLECTIONS
 from raftnet.tasks.serialization.conversion import (
     CONVERSION,
     Misfit,
@@ -18,7 +19,6 @@ from raftnet.tasks.serialization.conversion import (
     descend,
     mismatch,
 )
-from raftnet.tasks.serialization.parts import COLLECTIONS
 from raftnet.tasks.serialization.scalars import Number
 
 _ITEMS_MAX = 1 << 20        # more items cannot fit into a message

@@ -7,6 +7,13 @@ from collections import abc
 from datetime import datetime
 from typing import Any
 
+from raftnet.tasks.serialization.contents import (
+    COLLECTIONS,
+    UNMATCHED,
+    aligned,
+    fields_of,
+    layout_of,
+)
 from raftnet.tasks.serialization.conversion import (
     CONVERSION,
     DEPTH,
@@ -14,15 +21,6 @@ from raftnet.tasks.serialization.conversion import (
     Place,
     show,
 )
-from raftnet.tasks.serialization.parts import (
-    COLLECTIONS,
-    UNMATCHED,
-    aligned,
-    fields_of,
-    layout_of,
-)
-
-__all__ = ["HANDLES", "compare", "show"]
 
 # The classes that refer to a job, by name. `values.add_handle` adds them.
 HANDLES: dict[str, type] = {}

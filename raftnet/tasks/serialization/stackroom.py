@@ -8,7 +8,7 @@ times slower. A frame of just over 256 KiB gets a chunk of 512 KiB, with room fo
 from collections import abc
 from typing import Any
 
-from raftnet.tasks.serialization.parts import ATOMS, parts_of
+from raftnet.tasks.serialization.contents import ATOMS, parts_of
 
 _SMALL_PARTS_MAX = 100          # for a smaller value, the large chunk costs more than it can save
 _LARGE_FRAME_SLOTS = 32_768     # of 8 bytes each

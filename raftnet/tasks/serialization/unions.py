@@ -9,6 +9,7 @@ from collections import abc
 from types import NoneType
 from typing import Any
 
+from raftnet.tasks.serialization.contents import ATOMS, parts_of
 from raftnet.tasks.serialization.conversion import (
     CONVERSION,
     DEPTH,
@@ -19,7 +20,6 @@ from raftnet.tasks.serialization.conversion import (
     mismatch,
     show,
 )
-from raftnet.tasks.serialization.parts import ATOMS, parts_of
 from raftnet.tasks.serialization.plainjson import convert_untyped
 from raftnet.tasks.serialization.scalars import Number
 

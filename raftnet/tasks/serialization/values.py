@@ -20,6 +20,7 @@ from uuid import UUID
 
 from raftnet.tasks.serialization import converters, hints, notes, stackroom
 from raftnet.tasks.serialization.classes import PLAIN
+from raftnet.tasks.serialization.contents import ATOMS, fields_of
 from raftnet.tasks.serialization.conversion import (
     CONVERSION,
     Conversion,
@@ -30,7 +31,6 @@ from raftnet.tasks.serialization.conversion import (
     descend,
 )
 from raftnet.tasks.serialization.notes import Note
-from raftnet.tasks.serialization.parts import ATOMS, fields_of
 from raftnet.tasks.serialization.plainjson import (
     checked_enumerate,
     checked_items,

@@ -42,13 +42,13 @@ class Step:
 
     key: str
     began: float
-    blocked: int = 0        # how many steps and waits inside its function are blocked
+    blocked_calls: int = 0       # how many steps and waits inside its function are blocked
 
 
 Check = Callable[[], Any]       # returns the value of a wait, or Pending
 
 # The steps inside whose functions the current code runs, from the outermost to the innermost.
-enclosing: contextvars.ContextVar[tuple[Step, ...]] = contextvars.ContextVar(
+enclosing_steps: contextvars.ContextVar[tuple[Step, ...]] = contextvars.ContextVar(
     "raftnet steps", default=())
 
 
@@ -57,7 +57,7 @@ def is_due(deadline: float | None, now: float) -> bool:
     return deadline is not None and deadline - now < DELAY_MIN_S
 
 
-class Progress:
+class RunState:
     """The state that all threads and asyncio tasks of a run share."""
 
     def __init__(self, store: Checkpoints) -> None:
@@ -98,7 +98,7 @@ class Progress:
             raise
 
     def _is_inside_running_step(self) -> bool:
-        steps = enclosing.get()
+        steps = enclosing_steps.get()
         if self.store.failure is not None or not steps:
             return False
         return steps[-1] in self.running
@@ -108,12 +108,12 @@ class Progress:
         """Count a step as running, and as enclosing the code inside this block."""
         step = Step(key, self.store.now())
         self.running.add(step)
-        token = enclosing.set((*enclosing.get(), step))
+        token = enclosing_steps.set((*enclosing_steps.get(), step))
         try:
             yield step
         finally:
             self.running.discard(step)
-            enclosing.reset(token)
+            enclosing_steps.reset(token)
 
     def abandon(self, steps: tuple[Step, ...]) -> None:
         """Note that Leaving is raised inside these steps. They must not continue or be stored."""
@@ -126,7 +126,7 @@ class Progress:
         if has_ended:
             duration_s = round(self.store.now() - began, 3)
         value: list[object] = [round(began, 3), duration_s]
-        outer_keys = [step.key for step in enclosing.get() if step.key != key]
+        outer_keys = [step.key for step in enclosing_steps.get() if step.key != key]
         if outer_keys:
             value.append(outer_keys[-1])
         return {TIME + key: value}

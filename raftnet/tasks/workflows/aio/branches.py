@@ -28,7 +28,7 @@ from raftnet.tasks.workflows.aio.introspection import (
     is_main,
 )
 from raftnet.tasks.workflows.checkpoints import Leaving
-from raftnet.tasks.workflows.runstate import Progress, Step, enclosing
+from raftnet.tasks.workflows.runstate import RunState, Step, enclosing_steps
 
 # How long a busy branch can hold up the replay or the suspension of its job. A branch that leaves
 # gets the same time for its `finally` blocks.
@@ -71,14 +71,14 @@ class Branches:
     the task's function, or None if that is unknown.
     """
 
-    def __init__(self, progress: Progress, root: Task | None) -> None:
+    def __init__(self, run_state: RunState, root: Task | None) -> None:
         self.loop = asyncio.get_running_loop()
         self.root = root
         self.changed = asyncio.Event()      # set by `note_change`
         self.has_left = False               # if true, every further call raises Leaving
         self.has_cancelled_root = False     # whether `leave` has cancelled the root
         self.leaving: set[Task] = set()     # the branches to wait for at the end of the run
-        self._progress = progress
+        self._run_state = run_state
         self._quiet_iterations = 0          # of the event loop, since the last change
         self._is_closed = False
 
@@ -119,7 +119,7 @@ class Branches:
         if parent is not None:
             self._parents[task] = parent
         if task not in self._live:
-            self._live[task] = enclosing.get()
+            self._live[task] = enclosing_steps.get()
             task.add_done_callback(self._on_task_done)
             self.guard.add(task)
             self.note_change()
@@ -161,7 +161,7 @@ class Branches:
         counts only if another branch awaits it.
         """
         to_visit = [task for task, steps in self._live.items()
-                    if self._progress.running.issuperset(steps)]
+                    if self._run_state.running.issuperset(steps)]
         seen = set(to_visit)
         while to_visit:
             task = to_visit.pop()
@@ -187,7 +187,7 @@ class Branches:
         """
         awaited = {task: awaited_by(task, self._live) for task in self._live
                    if task not in callers and not task.done()}
-        if self._progress.has_returned and self.root is not None:
+        if self._run_state.has_returned and self.root is not None:
             awaited.pop(self.root, None)        # the root is already outside the function
 
         connected = self._find_connected(callers, awaited)

@@ -23,7 +23,7 @@ from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 
 from raftnet.tasks.workflows.aio import introspection
 from raftnet.tasks.workflows.aio.introspection import Task
-from raftnet.tasks.workflows.runstate import Step, enclosing
+from raftnet.tasks.workflows.runstate import Step, enclosing_steps
 
 
 class Guard:
@@ -39,7 +39,7 @@ class Guard:
         self._parents = parents
         self._on_cancel = on_cancel
         # The running steps of each guarded task, outermost first. Each step maps to the value of
-        # `enclosing` inside it: the steps around it, and the step itself.
+        # `enclosing_steps` inside it: the steps around it, and the step itself.
         self._steps: dict[Task, dict[Step, tuple[Step, ...]]] = {}
         # The steps at whose end a task must be cancelled.
         self._postponed: dict[Step, Task] = {}
@@ -77,7 +77,7 @@ class Guard:
     async def protecting(self, task: Task, step: Step) -> AsyncIterator[None]:
         """Protect a step of the current task, and raise a postponed cancellation at its end."""
         steps = self._steps.get(task, {})
-        steps[step] = enclosing.get()
+        steps[step] = enclosing_steps.get()
         try:
             yield
         finally:
@@ -125,7 +125,7 @@ class Guard:
 
         for step in self._steps[task]:
             # A TaskGroup inside a step is part of that step, and works as usual.
-            is_group_inside_step = step in enclosing.get()
+            is_group_inside_step = step in enclosing_steps.get()
             if not is_group_inside_step:
                 self._postponed[step] = task
                 return True
@@ -149,7 +149,7 @@ class Guard:
         does not cancel its tasks a second time. A cancellation that comes from inside a step
         reaches only the steps inside that step.
         """
-        steps_around_caller = set(enclosing.get())
+        steps_around_caller = set(enclosing_steps.get())
         steps = []
         for step, task in self._postponed.items():
             if not self._descends_from(task, ancestor):

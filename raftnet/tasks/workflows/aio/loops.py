@@ -15,7 +15,7 @@ from raftnet.tasks.connection import Connection
 from raftnet.tasks.workflows.aio.branches import Branches, current_branches
 from raftnet.tasks.workflows.aio.scheduler import Scheduler
 from raftnet.tasks.workflows.events import Inbox
-from raftnet.tasks.workflows.runstate import Progress
+from raftnet.tasks.workflows.runstate import RunState
 
 
 class Loops:
@@ -24,9 +24,9 @@ class Loops:
     `thread` is the id of the thread that has called a plain task, and otherwise None.
     """
 
-    def __init__(self, progress: Progress, inbox: Inbox, connection: Connection,
+    def __init__(self, run_state: RunState, inbox: Inbox, connection: Connection,
                  thread: int | None) -> None:
-        self._progress = progress
+        self._run_state = run_state
         self._inbox = inbox
         self._connection = connection
         self._plain_task_thread = thread
@@ -34,7 +34,7 @@ class Loops:
         self._schedulers: dict[asyncio.AbstractEventLoop, Scheduler] = {}
 
     @property
-    def has_branches(self) -> bool:
+    def has_several_branches(self) -> bool:
         """Whether any loop has more than one unfinished branch."""
         return any(branches.are_several for branches in self._branches.values())
 
@@ -43,12 +43,12 @@ class Loops:
         loop = asyncio.get_running_loop()
         if loop not in self._branches:
             # `supervise` has not seen this loop, so the task's own code has chosen it.
-            self._branches[loop] = Branches(self._progress, root=None)
+            self._branches[loop] = Branches(self._run_state, root=None)
             # A loop in any other thread may also run the asyncio tasks of other jobs.
             if threading.get_ident() == self._plain_task_thread:
                 self._branches[loop].adopt_whole_loop()
         if loop not in self._schedulers:
-            self._schedulers[loop] = Scheduler(self._branches[loop], self._progress, self._inbox,
+            self._schedulers[loop] = Scheduler(self._branches[loop], self._run_state, self._inbox,
                                                self._connection)
         return self._schedulers[loop]
 
@@ -57,15 +57,15 @@ class Loops:
 
         Unless the job is cancelled, the steps that have begun finish before this returns or raises.
         """
-        progress = self._progress
+        run_state = self._run_state
         root = asyncio.current_task()
         assert root is not None
-        branches = Branches(progress, root)
+        branches = Branches(run_state, root)
         self._branches[root.get_loop()] = branches
         token = current_branches.set(branches)
         is_job_cancelled = False
         try:
-            with AsyncStop(progress.store.control, root):
+            with AsyncStop(run_state.store.control, root):
                 try:
                     return await function
                 except asyncio.CancelledError:
@@ -73,12 +73,12 @@ class Loops:
                     is_job_cancelled = root.cancelling() > 0 and not branches.has_left
                     raise
         finally:
-            progress.has_returned = True
+            run_state.has_returned = True
             if branches.has_cancelled_root:
                 root.uncancel()
             try:
                 # A blocking `step` in a thread is running without a scheduler.
-                may_have_calls = branches.loop in self._schedulers or bool(progress.running)
+                may_have_calls = branches.loop in self._schedulers or bool(run_state.running)
                 if may_have_calls and not is_job_cancelled:
                     await self.scheduler().finish()
             finally:
@@ -86,5 +86,5 @@ class Loops:
                 if scheduler is not None:
                     scheduler.close()
                 branches.close()
-                progress.has_returned = False       # a hook may still call `step`
+                run_state.has_returned = False       # a hook may still call `step`
                 current_branches.reset(token)

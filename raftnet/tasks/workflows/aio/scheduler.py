@@ -39,9 +39,9 @@ from raftnet.tasks.workflows.events import Inbox
 from raftnet.tasks.workflows.runstate import (
     Check,
     Pending,
-    Progress,
+    RunState,
     Step,
-    enclosing,
+    enclosing_steps,
     is_due,
 )
 
@@ -76,13 +76,13 @@ class _Call:
 class Scheduler:
     """The steps and waits of one run on one event loop."""
 
-    def __init__(self, run_branches: Branches, progress: Progress, inbox: Inbox,
+    def __init__(self, run_branches: Branches, run_state: RunState, inbox: Inbox,
                  connection: Connection) -> None:
         self._branches = run_branches
         self._loop = run_branches.loop
         self._guard = run_branches.guard
-        self._progress = progress
-        self._store = progress.store
+        self._run_state = run_state
+        self._store = run_state.store
         self._inbox = inbox
         self._connection = connection
 
@@ -105,7 +105,7 @@ class Scheduler:
 
     @contextlib.asynccontextmanager
     async def calling(self, kind: str, name: str) -> AsyncIterator[str]:
-        """Reserve the name of a step or wait, and yield its key, as `Progress.named` does.
+        """Reserve the name of a step or wait, and yield its key, as `RunState.named` does.
 
         If the call raises Leaving, the branch is blocked until all branches can leave together.
         """
@@ -113,13 +113,13 @@ class Scheduler:
         try:
             if self._branches.has_left:
                 raise Leaving
-            with self._progress.named(kind, name) as key:
+            with self._run_state.named(kind, name) as key:
                 yield key
         except Leaving:
             await self._block(_NO_KEY, check=None)
             raise
 
-    async def turn(self, key: str) -> None:
+    async def wait_for_turn(self, key: str) -> None:
         """Wait until the entries are read, and a step may run or return its stored result."""
         if self._replay is not None:
             is_only_branch = not self._branches.are_several
@@ -130,7 +130,7 @@ class Scheduler:
     @contextlib.asynccontextmanager
     async def step(self, key: str) -> AsyncIterator[Step]:
         """Count a step as running, and keep the failure of another branch from cancelling it."""
-        with self._progress.step(key) as step:
+        with self._run_state.step(key) as step:
             async with self._guard.protecting(_current_task(), step):
                 try:
                     yield step
@@ -143,7 +143,7 @@ class Scheduler:
         `check` is called in another thread, with the context variables of the calling branch.
         """
         context = contextvars.copy_context()
-        check_in_context = functools.partial(context.run, self._progress.check, key, check)
+        check_in_context = functools.partial(context.run, self._run_state.check, key, check)
         return await self._block(key, check_in_context)
 
     async def request(self, function: Callable[..., Any], *args: Any) -> Any:
@@ -161,9 +161,9 @@ class Scheduler:
 
     async def _block(self, key: str, check: Check | None) -> Any:
         """Block the calling branch until the supervisor resumes it with a value or an exception."""
-        call = _Call(key, check, self._loop.create_future(), _current_task(), enclosing.get())
+        call = _Call(key, check, self._loop.create_future(), _current_task(), enclosing_steps.get())
         if self._branches.has_left:
-            self._progress.abandon(call.enclosing_steps)
+            self._run_state.abandon(call.enclosing_steps)
             self._branches.leaving.add(call.task)
             raise Leaving
 
@@ -173,7 +173,7 @@ class Scheduler:
                 self._held_since = self._loop.time()
             self._replay.add(key, call)
         for step in call.enclosing_steps:
-            step.blocked += 1
+            step.blocked_calls += 1
         self._note_advance()
         self._ensure_supervisor()
         try:
@@ -181,7 +181,7 @@ class Scheduler:
         finally:
             self._blocked.pop(call.future, None)
             for step in call.enclosing_steps:
-                step.blocked -= 1
+                step.blocked_calls -= 1
 
     # --- called in the root, after the task's function
 
@@ -243,7 +243,7 @@ class Scheduler:
             for call in self._blocked.values():
                 self._replay.add(call.key, call)
             return
-        if self._replay is None or self._progress.is_ending:
+        if self._replay is None or self._run_state.is_ending:
             await self._wind_down()
             return
         if self._ended_waits:
@@ -267,7 +267,7 @@ class Scheduler:
     def _read_replay(self) -> Replay[_Call]:
         """Read the entries, which may send a request, and return their Replay."""
         with self._store.lock:
-            return Replay(self._store.entries, self._progress.reached)
+            return Replay(self._store.entries, self._run_state.reached)
 
     async def _give_turns(self, calls: list[_Call]) -> None:
         """Resume the steps among the calls, and check the waits.
@@ -275,7 +275,7 @@ class Scheduler:
         Waits that are over are queued in the order of their deadlines, and resumed one at a time.
         """
         waits = [call for call in calls if call.check is not None and not call.future.done()]
-        waits.sort(key=lambda call: self._progress.deadline(call.key))
+        waits.sort(key=lambda call: self._run_state.deadline(call.key))
         for call in calls:
             if call.check is None:
                 self._resume(call, outcome=None)
@@ -367,14 +367,14 @@ class Scheduler:
             await self._give_turns(steps)       # they were called before the run began to end
         elif self._is_working():
             await self._pause()
-        elif self._progress.waits:              # a branch has called a blocking wait, like `sleep`
+        elif self._run_state.waits:              # a branch has called a blocking wait, like `sleep`
             self._suspend(busy_branch=None)
         elif self._blocked:
             self._leave()
 
     def _suspend(self, busy_branch: Task | None) -> None:
         """Record the waits for which the job is suspended, and make the branches leave."""
-        waits = self._progress.waits
+        waits = self._run_state.waits
         waits.update({call.key: call.pending for call in self._blocked.values() if call.pending})
         if busy_branch is not None:
             waits["await"] = Pending(until=self._store.now() + _RERUN_S)
@@ -391,7 +391,7 @@ class Scheduler:
         self._branches.has_left = True
         calls = list(self._blocked.values())
         for call in calls:
-            self._progress.abandon(call.enclosing_steps)
+            self._run_state.abandon(call.enclosing_steps)
             self._resume(call, Leaving())
         self._branches.leave({call.task for call in calls})
 
@@ -411,8 +411,8 @@ class Scheduler:
         """Return whether a request is in flight, or a step runs with no blocked call inside it."""
         if self._requests:
             return True
-        running_steps = self._progress.running.copy()       # steps in threads change the set
-        return any(not step.blocked for step in running_steps)
+        running_steps = self._run_state.running.copy()       # steps in threads change the set
+        return any(not step.blocked_calls for step in running_steps)
 
     def _note_advance(self) -> None:
         self._advanced_at = self._loop.time()
