@@ -1,4 +1,11 @@
-"""The actions that the core asks for. Each request is answered by one event."""
+"""The actions that the core returns to the pool, which carries them out.
+
+A *request* goes to the cluster. The pool answers each request by calling the method of the core
+that the request's docstring names. An *order* goes to a worker process.
+
+A *route* says which jobs may share a request. It is a shard, the name of a single queue, or "" for
+all queues of a cluster that is not sharded.
+"""
 
 from collections.abc import Hashable
 from dataclasses import dataclass, field
@@ -11,65 +18,88 @@ from raftnet.client.workers.core.jobs import Job, Worker
 
 @dataclass(slots=True, eq=False)
 class Lease:
-    """Lease messages. `removed` is the value of Jobs.removed when this was decided."""
+    """Lease up to `count` messages.
+
+    Answered by `Leasing.leased`, or by `Leasing.replaced` if the lease is part of a Settle.
+    """
 
     queue: str
     count: int
-    waits: bool
-    removed: int
-    is_extra: bool = False      # see prefetching.py
+    waits: bool                 # whether the request waits for a message if the queue has none
+    removed: int                # the value of `Jobs.removed` when the lease was created
+    is_extra: bool = False      # whether the messages become extras (see prefetching.py)
 
 
 @dataclass(slots=True, eq=False)
 class Settle:
-    """Settle messages. `ending` is None if the jobs have done that themselves.
+    """Settle the messages of finished jobs. Answered by `PoolCore.settled`.
 
-    If `route` is a shard, the request also has the `leases` that replace the jobs, and does not
-    follow a move. Otherwise `leases` is None."""
+    If `route` is a shard, the request is an acknowledgement that also leases the next messages.
+    Such a request does not follow a queue that has moved to another shard.
+    """
 
     route: Hashable
-    ending: Ending | None
+    ending: Ending | None       # None if the jobs have settled their messages themselves
     jobs: list[Job]
     sent_at: float
-    leases: list[Lease] | None = None
-    replacements: list[Job] = field(default_factory=list)
+    leases: list[Lease] | None = None       # None unless `route` is a shard
+    replacements: list[Job] = field(default_factory=list)       # the jobs that `leases` brought
 
 
 class Requeue(NamedTuple):
-    """Return surplus messages, without using an attempt or their share of the queue's rate."""
+    """Return surplus messages, without using an attempt or their share of the queue's rate.
+
+    Answered by `PoolCore.requeued`.
+    """
 
     jobs: list[Job]
 
 
 class Extend(NamedTuple):
-    """Extend leases."""
+    """Extend the leases of jobs. Answered by `PoolCore.extended`."""
 
     route: str
     jobs: list[Job]
 
 
 class Poll(NamedTuple):
-    """Read a queue's requests to cancel running jobs, and the crashes of redelivered `jobs`."""
+    """Read a queue's cancel requests, and count the crashes of the redelivered `jobs`.
+
+    Answered by `PoolCore.polled`.
+    """
 
     queue: str
     jobs: list[Job]
 
 
 class Cancel(NamedTuple):
-    """Complete the requests to cancel messages that this pool does not have."""
+    """Complete the cancel requests for messages that this pool does not hold.
+
+    Answered by `Polling.cancelled`.
+    """
 
     queue: str
     ids: list[int]
 
 
 class Describe(NamedTuple):
-    """Find out whether a queue has a limit on its deliveries."""
+    """Find out whether a queue has a rate limit or an in-flight limit.
+
+    Answered by `Prefetching.described`.
+    """
 
     queue: str
 
 
 class Order(NamedTuple):
-    """Start or stop a job, ask which job blocks a worker, let an idle worker exit, or kill one."""
+    """An instruction for a worker process.
+
+    start     Run `job`.
+    stop      Tell `job` that it should stop because of `cause`.
+    probe     Report which job blocks the event loop.
+    retire    Exit. The worker has no jobs.
+    kill      The pool kills the process.
+    """
 
     verb: Literal["start", "stop", "probe", "retire", "kill"]
     worker: Worker
