@@ -25,7 +25,7 @@ BREAKS = [
     (PoolCore._end, "worker.closed_by.discard(job)", "", "leaked|are left|does not end|ignores"),
     (Polling.polled, "job.message.id in ids and", "", "another job is cancelled|is lost"),
     (Suspects.worker_for, "worker.suspects.add(job)", "", "suspects share a worker"),
-    (Batching.add, "job.outcome is None", "True", "settled twice"),
+    (Batching.add, "job.outcome is not None", "False", "settled twice"),
     (Leasing.leased, "self._reserving.remove(lease)", "pass", "leaked|are left|does not end"),
     (Leasing.refill, "consumer.empty_after != self._jobs.removed", "False", "burst does not end"),
     (Stopping.stop, "self.wake_at = min(self.wake_at, kill_at)", "", "outlives the grace time")]

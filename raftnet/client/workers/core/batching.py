@@ -1,8 +1,10 @@
 """Batching: decides when finished jobs are settled, and which of them share a request.
 
-If jobs take less time than a request, the cost of requests limits a pool. So quick, successful jobs
-wait until enough have finished: half of the pool's jobs, and at least as many as the workers can
-run at once, up to _ENOUGH. Any other job is settled at once, and takes the waiting ones along.
+If jobs take less time than a request, the cost of the requests limits a pool. So a quick,
+successful job waits briefly until enough others have finished. Any other job is settled at once,
+and the waiting jobs are then settled too.
+
+A *batch* is a list of jobs with the same route (see actions.py) and the same kind of ending.
 """
 
 import math
@@ -22,80 +24,134 @@ from raftnet.client.workers.core.jobs import (
 )
 from raftnet.config import MachineConfig
 
-QUICK_S = 0.003         # the longest job that waits
-IDLE_WAIT_S = 0.003     # the longest wait that leaves a worker idle
-PAUSE_S = 0.1           # without such waits, after one was in vain
+QUICK_S = 0.003         # a job that ran for longer than this never waits
+IDLE_WAIT_S = 0.003     # the longest wait if a worker may be idle meanwhile
+PAUSE_S = 0.1           # after an idle wait has timed out, there is none for this long
 BUSY_WAIT_S = 0.02      # the longest wait while prefetched messages are ready or on their way
-SLOW_S = 0.01           # unless all recent requests took longer: then round trips limit the pool
+# A busy wait also needs a fast network, because otherwise round trips limit the pool. The network
+# is fast if an acknowledgement within the last _RECENT_S took at most SLOW_S.
+SLOW_S = 0.01
 _RECENT_S = 1.0
-_ENOUGH = 8
+_ENOUGH = 8             # see `_due_at`
 _RECEIPTS_MAX = MachineConfig().receipts_per_command_max
-_RESULTS_MAX = 100      # in one request
-_REQUESTS_MAX = 32      # in flight on one route; each needs a session
+_RESULTS_MAX = 100      # the most jobs with results in one request
+_REQUESTS_MAX = 32      # the most requests in flight on one route; each needs a session
 
-_Kind = tuple[Ending | None, bool]      # True for jobs with a result
+# The values of `Batching._waiting_since` that are no times.
+_NO_JOBS = math.inf
+_OVERDUE = -math.inf
+
+# A batch's ending, and whether its jobs have results. It is a plain tuple for speed.
+_Kind = tuple[Ending | None, bool]
 
 
 class Batching:
-    """The FINISHED jobs, by route and kind. An acknowledgement's route is its shard."""
+    """Holds the FINISHED jobs until their Settle is due."""
 
     def __init__(self, settings: Settings, jobs: Jobs, shards: Shards) -> None:
         self.wake_at = math.inf
-        self._settings, self._jobs, self._shards = settings, jobs, shards
-        self._batches: dict[Hashable, OrderedDict[_Kind, list[Job]]] = {}
-        self._in_flight = Counter[Hashable]()
-        self._since = math.inf      # when the wait began; minus infinity if a job must not wait
-        self._paused_until = self._fast_until = -math.inf
+        self._settings = settings
+        self._jobs = jobs
+        self._shards = shards
+        self._batches: dict[Hashable, OrderedDict[_Kind, list[Job]]] = {}       # by route
+        self._in_flight = Counter[Hashable]()       # the number of requests, by route
+        self._waiting_since = _NO_JOBS              # _OVERDUE if any job must not wait
+        self._paused_until = -math.inf              # see PAUSE_S
+        self._fast_until = -math.inf                # see SLOW_S
 
     def add(self, job: Job, now: float, has_moved: bool = False) -> None:
-        """Add a job that has its ending, or whose queue was not on the expected shard."""
+        """Put a job that has its ending into a batch.
+
+        With `has_moved`, the job is added again because its queue was not on the expected shard.
+        """
         self._jobs.move(job, FINISHED)
-        queue, ending = job.message.queue, job.ending if job.outcome is None else None
-        is_direct = ending == ACK and not has_moved
-        route = (self._shards.shard_of(queue) if is_direct
-                 else queue if has_moved or self._shards.is_sharded or ending == CANCELLED else "")
+        queue = job.message.queue
+        ending = job.ending
+        if job.outcome is not None:     # the job has settled its message itself
+            ending = None
+
+        goes_to_shard = ending == ACK and not has_moved
+        if goes_to_shard:
+            route = self._shards.shard_of(queue)
+        elif has_moved or self._shards.is_sharded or ending == CANCELLED:
+            route = queue
+        else:
+            route = ""
         if route not in self._batches:
             self._batches[route] = OrderedDict()
-        self._batches[route].setdefault((ending, job.result is not None), []).append(job)
-        may_wait = is_direct and job.duration_s <= QUICK_S
-        self._since = min(self._since, now) if may_wait else -math.inf
+        kind = (ending, job.result is not None)
+        self._batches[route].setdefault(kind, []).append(job)
+
+        if goes_to_shard and job.duration_s <= QUICK_S:
+            self._waiting_since = min(self._waiting_since, now)
+        else:
+            self._waiting_since = _OVERDUE
 
     def answered(self, settle: Settle, now: float) -> None:
+        """Note that a request has ended, and whether the network was fast."""
         self._in_flight[settle.route] -= 1
         if settle.ending == ACK and now <= settle.sent_at + SLOW_S:
             self._fast_until = now + _RECENT_S
 
     def take(self, now: float, hurries: bool) -> list[Settle]:
-        """Return the requests that are due, or all that are possible."""
-        self.wake_at = math.inf if not self._batches else now if hurries else self._due_at(now)
+        """Return the requests that are due, and mark their jobs as SETTLING.
+
+        With `hurries`, no job waits for others.
+        """
+        if not self._batches:
+            self.wake_at = math.inf
+        elif hurries:
+            self.wake_at = now
+        else:
+            self.wake_at = self._due_at(now)
         if now < self.wake_at:
             return []
+
         settles = []
         for route, batches in list(self._batches.items()):
             while batches and self._in_flight[route] < _REQUESTS_MAX:
-                (ending, has_results), jobs = batches.popitem(last=False)
-                most = _RESULTS_MAX if has_results else _RECEIPTS_MAX
-                if len(jobs) > most:
-                    jobs, batches[ending, has_results] = jobs[:most], jobs[most:]
+                kind, jobs = batches.popitem(last=False)
+                ending, has_results = kind
+                jobs_max = _RESULTS_MAX if has_results else _RECEIPTS_MAX
+                if len(jobs) > jobs_max:
+                    batches[kind] = jobs[jobs_max:]
+                    jobs = jobs[:jobs_max]
                 for job in jobs:
                     self._jobs.move(job, SETTLING)
                 self._in_flight[route] += 1
                 settles.append(Settle(route, ending, jobs, now))
             if not batches:
                 del self._batches[route]
-        self.wake_at, self._since = math.inf, -math.inf if self._batches else math.inf
+
+        # A batch that is left needs no timer. It is sent when a request on its route has ended.
+        self.wake_at = math.inf
+        if self._batches:
+            self._waiting_since = _OVERDUE
+        else:
+            self._waiting_since = _NO_JOBS
         return settles
 
     def _due_at(self, now: float) -> float:
-        held, by_state = len(self._jobs), self._jobs.by_state
+        """Return when the batches must be sent. If an idle wait has timed out, start a pause.
+
+        Enough jobs have finished if they are half of the pool's jobs, and also as many as the
+        workers can run at once, up to _ENOUGH.
+        """
+        by_state = self._jobs.by_state
+        held = len(self._jobs)
         runnable = min(held, self._settings.processes * self._settings.concurrency)
         enough = max(held // 2, min(runnable, _ENOUGH))
-        if self._since == -math.inf or len(by_state[FINISHED]) >= enough:
+        if self._waiting_since == _OVERDUE or len(by_state[FINISHED]) >= enough:
             return now
-        if held > runnable and (by_state[READY] or by_state[SETTLING]) and now < self._fast_until:
-            return self._since + BUSY_WAIT_S
+
+        is_prefetching = held > runnable
+        has_more_work = by_state[READY] or by_state[SETTLING]       # a Settle brings new messages
+        if is_prefetching and has_more_work and now < self._fast_until:
+            return self._waiting_since + BUSY_WAIT_S
+
         if now < self._paused_until:
             return now
-        if now >= self._since + IDLE_WAIT_S:
+        due_at = self._waiting_since + IDLE_WAIT_S
+        if now >= due_at:
             self._paused_until = now + PAUSE_S
-        return self._since + IDLE_WAIT_S
+        return due_at
