@@ -125,7 +125,7 @@ class PoolCore:
                 self._start(worker, job, now)
             else:
                 return
-        self._suspects.reset()
+        self._suspects.stop_draining()
 
     def _start(self, worker: Worker, job: Job, now: float) -> None:
         self.jobs.move(job, SENT)
