@@ -88,7 +88,7 @@ class PoolCore:
                 settle.leases = self.leasing.replace(settle.jobs, self.capacity())
                 if self.settings.adapts and not self.is_stopping:
                     settle.leases += self.prefetching.leases(
-                        settle, self.leasing.with_backlog(settle.jobs), now)
+                        settle, self.leasing.queues_with_backlog(settle.jobs), now)
             self._outbox.append(settle)
         if now >= self.leasing.wake_at and not self.is_stopping:
             self.leasing.refill(self.capacity(), now)

@@ -1,49 +1,64 @@
 """Stalls: finds the queues whose shard does not answer, so that they cannot fill a pool.
 
-A queue is stalled if its requests occupy slots, and none was answered between two checks. The other
-queues may then use those slots, and the queue gets no further lease until it answers. So it never
-holds more than the pool's capacity. The other queues of the same shard count as stalled as soon as
-they are asked, until one of them answers; else each would stop the pool in turn.
+A queue is *stalled* if its requests occupy slots, and none of them was answered between two checks.
+The other queues may then use those slots. The stalled queue gets no further lease until it answers,
+so it never holds more than the pool's capacity.
+
+The shard of a stalled queue is *doubted* until one of its queues answers. The other queues of a
+doubted shard count as stalled as soon as they get a lease. Otherwise each of them would stop the
+pool in turn.
 """
 
 from collections.abc import Hashable, Iterable
 
 from raftnet.client.workers.core.jobs import Shards
 
-CHECK_S = 0.25
-_UNSHARDED_S = 2.0          # the cluster may become a shard
+CHECK_S = 0.25          # the time between two checks
+_UNSHARDED_S = 2.0      # the same without shards, in case the cluster becomes a shard
 
 
 class Stalls:
-    """The stalled queues. An unsharded pool has none."""
+    """The stalled queues of a pool. Without shards, no queue is ever stalled."""
 
     def __init__(self, shards: Shards) -> None:
-        self.stalled: dict[str, bool] = {}          # False: only because of its shard
-        self.wake_at = 0.0
+        # The keys are the stalled queues. A value is True if a check has found the queue stalled,
+        # and False if the queue only counts as stalled because its shard is doubted.
+        self.stalled: dict[str, bool] = {}
+        self.wake_at = 0.0      # when `check` is due
         self._shards = shards
-        self._quiet: set[str] = set()               # were busy at the last check; no reply since
-        self._doubted: set[Hashable] = set()
+        # The stalled queues, and the queues that were busy at the last check without a reply since.
+        self._unanswered: set[str] = set()
+        self._doubted_shards: set[Hashable] = set()
 
-    def check(self, busy: Iterable[str], now: float) -> None:
-        """Find the queues that have stalled. The requests of the `busy` ones occupy slots."""
-        self.wake_at = now + (CHECK_S if self._shards.is_sharded else _UNSHARDED_S)
-        if self._shards.is_sharded:
-            found = self._quiet - self.stalled.keys()
-            self.stalled |= dict.fromkeys(found, True)
-            self._doubted.update(map(self._shards.shard_of, found))
-            self._quiet.update(busy)
+    def check(self, busy_queues: Iterable[str], now: float) -> None:
+        """Mark the queues as stalled that have not answered since the last check.
 
-    def expect(self, queue: str) -> bool:
-        """Count a queue that is about to be asked as stalled, if its shard is in doubt."""
-        if is_doubted := self._shards.shard_of(queue) in self._doubted:
-            self.stalled[queue] = False
-            self._quiet.add(queue)
-        return is_doubted
+        `busy_queues` are the queues whose requests occupy slots. They must answer before the next
+        check.
+        """
+        if not self._shards.is_sharded:
+            self.wake_at = now + _UNSHARDED_S
+            return
+        self.wake_at = now + CHECK_S
+        for queue in self._unanswered:
+            if queue not in self.stalled:
+                self.stalled[queue] = True
+                self._doubted_shards.add(self._shards.shard_of(queue))
+        self._unanswered.update(busy_queues)
+
+    def stall_if_doubted(self, queue: str) -> bool:
+        """Count a queue as stalled if its shard is doubted, and return whether it is."""
+        if self._shards.shard_of(queue) not in self._doubted_shards:
+            return False
+        self.stalled[queue] = False
+        self._unanswered.add(queue)
+        return True
 
     def answered(self, queue: str) -> None:
-        """Note a reply about this queue."""
-        if self._quiet:
-            self._quiet.discard(queue)
-            self.stalled.pop(queue, None)
-            if self._doubted:
-                self._doubted.discard(self._shards.shard_of(queue))
+        """Note a reply about this queue, which ends its stall and the doubt about its shard."""
+        if not self._unanswered:        # for speed, because this runs for every job
+            return
+        self._unanswered.discard(queue)
+        self.stalled.pop(queue, None)
+        if self._doubted_shards:
+            self._doubted_shards.discard(self._shards.shard_of(queue))
