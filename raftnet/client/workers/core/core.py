@@ -87,7 +87,7 @@ class PoolCore:
             if not isinstance(settle.route, str):
                 settle.leases = self.leasing.replace(settle.jobs, self.capacity())
                 if self.settings.adapts and not self.is_stopping:
-                    settle.leases += self.prefetching.leases(
+                    settle.leases += self.prefetching.lease_extras(
                         settle, self.leasing.queues_with_backlog(settle.jobs), now)
             self._outbox.append(settle)
         if now >= self.leasing.wake_at and not self.is_stopping:
