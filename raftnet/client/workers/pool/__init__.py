@@ -1,11 +1,15 @@
-"""WorkerPool: processes that call a function for each message of some queues, until a signal."""
+"""WorkerPool: processes that call a function for each message of some queues, until a signal.
+
+This file checks the arguments, and runs a Supervisor on an event loop in a separate thread. The
+caller's thread only waits, and receives the signals.
+"""
 
 import asyncio
 import contextlib
 import math
 import threading
 from collections.abc import Callable, Sequence
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple
 
 from raftnet.client.base import ClientBase
 from raftnet.client.blocking.repeating import Wakeup
@@ -29,14 +33,24 @@ from raftnet.errors import MalformedError, NoAnswerError, RaftnetError
 PROCESSES_MAX = 1_000
 QUEUES_MAX = 1_000
 CONCURRENCY_MAX = 10_000
-_TICK_S = 0.5               # the main thread must wake up for a signal that another thread received
+# The main thread wakes this often, to handle a signal that another thread has received.
+_TICK_S = 0.5
+
+
+class _Running(NamedTuple):
+    """A supervisor, and the event loop through which other threads reach it."""
+
+    loop: asyncio.AbstractEventLoop
+    supervisor: Supervisor
 
 
 class WorkerPool:
-    """The pool that Queue.work runs, with the same arguments. `messages` is a Queue, a list of
-    the Queues of one client, or a Client, which stands for the default queues of Client.work. With
-    `client_for`, an app that names its cluster is served there, with the client that this returns.
-    With `reload`, the pool starts again when a source file of its workers changes.
+    """The pool that Queue.work runs, with the same arguments.
+
+    `messages` is a Queue, a list of the Queues of one client, or a Client, which stands for the
+    default queues of Client.work. If an app names its own cluster, `client_for` is called with that
+    cluster's Endpoint, and the pool uses the returned client. With `reload`, the pool restarts when
+    a source file of its workers changes.
 
     `run` returns after a signal, or after `stop`, which any thread may call. `signal` is the number
     of the first signal, or 0."""
@@ -48,42 +62,37 @@ class WorkerPool:
                  burst: bool = False, start_limit_s: Time | None = None, reload: bool = False,
                  client_for: Callable[[Endpoint], ClientBase] | None = None,
                  tracebacks: bool = True) -> None:
-        queues = list(messages) if isinstance(messages, Sequence) else [messages]
-        if not 1 <= len(queues) <= QUEUES_MAX:
-            raise MalformedError(f"a pool serves 1 to {QUEUES_MAX} queues, not {len(queues)}")
-        is_client = isinstance(messages, ClientBase)
-        self._client: ClientBase = messages if is_client else queues[0]._client
-        queues = [] if is_client else queues
-        if any(queue._client is not self._client for queue in queues):
-            raise MalformedError("the queues of a pool must belong to one client")
+        self._client, queues = _client_and_queues(messages)
         self.signal = 0
         self._options = Options(
             queues=list(dict.fromkeys(queue.name for queue in queues)),
             function=pack(function),
             setup=None if setup is None else pack(setup),
-            processes=_count(processes, "processes", PROCESSES_MAX),
-            concurrency=_count(concurrency, "concurrency", CONCURRENCY_MAX),
-            prefetch=_prefetch(prefetch),
+            processes=_checked_count(processes, "processes", PROCESSES_MAX),
+            concurrency=_checked_count(concurrency, "concurrency", CONCURRENCY_MAX),
+            prefetch=_checked_prefetch(prefetch),
             adapts=prefetch == "auto",
             lease_s=bounded_milliseconds(lease_s, "lease_s", "lease_ms_max") / 1000,
-            grace_s=_grace(grace_s),
-            time_limit_s=_limit(time_limit_s, "time_limit_s"),
+            grace_s=_checked_grace(grace_s),
+            time_limit_s=_checked_limit(time_limit_s, "time_limit_s"),
             max_jobs=None if max_jobs is None else check_count(max_jobs, "max_jobs"),
             burst=bool(burst),
-            start_limit_s=_limit(start_limit_s, "start_limit_s"),
+            start_limit_s=_checked_limit(start_limit_s, "start_limit_s"),
             client_for=client_for,
             tracebacks=bool(tracebacks))
-        self._main = self._reload if reload else self._supervise
-        self._is_stopped = self._is_hurried = self._has_ended = False
-        self._running: tuple[asyncio.AbstractEventLoop, Supervisor] | None = None
-        self._error: BaseException | None = None
+        self._reloads = bool(reload)
+        self._is_stopped = False
+        self._is_hurried = False        # after a second signal, running jobs get no grace time
+        self._has_ended = False         # the pool's thread has finished
+        self._running: _Running | None = None
+        self._error: BaseException | None = None        # from the pool's thread, for `run` to raise
 
     def stop(self) -> None:
         """Start no more jobs, and shut down. A signal handler may call this too."""
         self._is_stopped = True
         if self._running is not None:
             loop, supervisor = self._running
-            with contextlib.suppress(RuntimeError):         # the pool has ended
+            with contextlib.suppress(RuntimeError):         # the event loop is already closed
                 loop.call_soon_threadsafe(supervisor.stop, self._is_hurried)
 
     def run(self) -> None:
@@ -91,8 +100,9 @@ class WorkerPool:
         cannot load the function, if none can start for five minutes, and if the cluster refuses
         the pool for good."""
         # The event loop has its own thread, because the caller may be running one.
-        done, self._has_ended = Wakeup(), False
-        thread = threading.Thread(target=self._run, args=(describe_program(), done),
+        done = Wakeup()
+        self._has_ended = False
+        thread = threading.Thread(target=self._run_event_loop, args=(describe_program(), done),
                                   name="raftnet pool", daemon=True)
         with Signals(self._on_signal):
             try:
@@ -100,7 +110,8 @@ class WorkerPool:
                 self._wait(done)
             except BaseException:       # raised by the program's own signal handler
                 self.stop()
-                if thread.ident is not None:        # if it starts later, it runs no job
+                # A thread that starts only now finds the pool stopped, and runs no job.
+                if thread.ident is not None:
                     self._wait(done)
                 raise
         if self._error is not None:
@@ -112,13 +123,17 @@ class WorkerPool:
 
     def _on_signal(self, number: int) -> None:
         self._is_hurried = self.signal != 0
-        self.signal = self.signal or number
+        if not self.signal:
+            self.signal = number
         self.stop()
 
-    def _run(self, program: Program, done: Wakeup) -> None:
+    def _run_event_loop(self, program: Program, done: Wakeup) -> None:
         try:
             with contextlib.closing(PoolLog()) as log:
-                asyncio.run(self._main(program, log))
+                if self._reloads:
+                    asyncio.run(self._supervise_and_reload(program, log))
+                else:
+                    asyncio.run(self._supervise(program, log))
         except BaseException as error:  # noqa: BLE001  # `run` raises it
             self._error = error
         finally:
@@ -128,41 +143,73 @@ class WorkerPool:
     async def _supervise(self, program: Program, log: PoolLog,
                          sources: Sources | None = None) -> None:
         supervisor = Supervisor(self._options, program, Cluster(self._client, log), log, sources)
-        self._running = asyncio.get_running_loop(), supervisor
+        self._running = _Running(asyncio.get_running_loop(), supervisor)
         if self._is_stopped:
             supervisor.stop(self._is_hurried)
         await supervisor.run()
 
-    async def _reload(self, program: Program, pool_log: PoolLog) -> None:
-        """Run the pool again after each change of a source file."""
+    async def _supervise_and_reload(self, program: Program, pool_log: PoolLog) -> None:
+        """Run the pool, and restart it after each change of a source file."""
         sources = Sources()
         while not self._is_stopped:
-            is_restart, path = bool(sources), ""
+            is_restart = bool(sources)
             sources.refresh()
-            running = asyncio.create_task(self._supervise(program, pool_log, sources))
-            while not (await asyncio.wait([running], timeout=POLL_S))[0]:
-                if not path and self._running and (path := sources.changed()):
-                    pool_log.tell(f"{path} has changed; restarting the workers")
-                    self._running[1].stop()
-            error = running.exception()
+            run = asyncio.create_task(self._supervise(program, pool_log, sources))
+            has_changed = await self._watch_sources(run, sources, pool_log)
+            error = run.exception()
+            may_be_in_source = isinstance(error, RaftnetError) and type(error) is not NoAnswerError
             if isinstance(error, NoAnswerError) and is_restart:
                 pool_log.warn(f"{error}; retrying")
-            elif isinstance(error, RaftnetError) and sources and type(error) is not NoAnswerError:
+            elif may_be_in_source and sources:
                 sources.add_folders()
                 pool_log.warn(f"{error}; waiting for a source file to change")
-                while not (sources.changed() or self._is_stopped):
+                while not sources.changed() and not self._is_stopped:
                     await asyncio.sleep(POLL_S)
-            elif error or not path:
-                return running.result()
+            elif error or not has_changed:
+                run.result()        # raises the error, if there is one
+                return
+
+    async def _watch_sources(self, run: asyncio.Task[None], sources: Sources,
+                             pool_log: PoolLog) -> bool:
+        """Wait until `run` has ended, and stop it if a source file changes. Returns whether a file
+        has changed."""
+        changed_path = ""
+        while True:
+            done, _ = await asyncio.wait([run], timeout=POLL_S)
+            if done:
+                return bool(changed_path)
+            if self._running is not None and not changed_path:
+                changed_path = sources.changed()
+                if changed_path:
+                    pool_log.tell(f"{changed_path} has changed; restarting the workers")
+                    self._running.supervisor.stop()
 
 
-def _count(count: int, name: str, most: int) -> int:
-    if not isinstance(count, int) or not 1 <= count <= most:
-        raise MalformedError(f"{name} must be an integer from 1 to {most}, not {count!r}")
+def _client_and_queues(messages: Any) -> tuple[ClientBase, list[Any]]:
+    """Return the client and the Queues that the argument `messages` names. A Client has no Queues
+    here, because its default queues depend on the function."""
+    if isinstance(messages, ClientBase):
+        return messages, []
+    if isinstance(messages, Sequence):
+        queues = list(messages)
+    else:
+        queues = [messages]
+    if not 1 <= len(queues) <= QUEUES_MAX:
+        raise MalformedError(f"a pool serves 1 to {QUEUES_MAX} queues, not {len(queues)}")
+    client = queues[0]._client
+    if any(queue._client is not client for queue in queues):
+        raise MalformedError("the queues of a pool must belong to one client")
+    return client, queues
+
+
+def _checked_count(count: int, name: str, maximum: int) -> int:
+    if not isinstance(count, int) or not 1 <= count <= maximum:
+        raise MalformedError(f"{name} must be an integer from 1 to {maximum}, not {count!r}")
     return count
 
 
-def _prefetch(prefetch: int | str) -> int:
+def _checked_prefetch(prefetch: int | str) -> int:
+    """Return the number of messages to prefetch, which is 1 for "auto"."""
     if not isinstance(prefetch, str):
         return bounded_count(prefetch, "dequeue_count_max", "prefetch")
     if prefetch != "auto":
@@ -170,14 +217,14 @@ def _prefetch(prefetch: int | str) -> int:
     return 1
 
 
-def _grace(time: Time) -> float:
+def _checked_grace(time: Time) -> float:
     seconds = to_seconds(time, "grace_s")
-    if not seconds >= 0:
+    if not seconds >= 0:        # also refuses NaN
         raise MalformedError(f"grace_s must be {FORMS}, not {time!r}")
     return seconds
 
 
-def _limit(time: Time | None, name: str) -> float | None:
+def _checked_limit(time: Time | None, name: str) -> float | None:
     if time is None:
         return None
     seconds = to_seconds(time, name)
