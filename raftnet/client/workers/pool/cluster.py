@@ -1,4 +1,7 @@
-"""Cluster: the pool's connection, on which requests are retried for as long as that can help."""
+"""Cluster: the pool's connection to its cluster, or to all shards of a sharded store.
+
+`try_once` raises the error of a failed request. `perform` retries for as long as that can help.
+"""
 
 import asyncio
 import contextlib
@@ -22,10 +25,11 @@ from raftnet.client.workers.pool.log import PoolLog
 from raftnet.errors import ErrorCode, NoAnswerError, RefusedError
 from raftnet.wire.slots import slot_of
 
-_CLOSE_S = 5.0              # long enough for a failover
-_REDIAL_S = 0.2
-_CONNECT_S = 1.0            # then an answer from any shard is enough to start
+_CLOSE_S = 5.0              # how long `close` waits; this is long enough for a failover
+_CLOSE_CHECK_S = 0.2        # how often `close` checks whether any node is reachable
+_CONNECT_S = 1.0            # after this time, an answer from any shard is enough to start
 
+# A function that builds a request. It is called again for each retry.
 Call = Callable[[CallerState], Operation[Any]]
 
 
@@ -33,10 +37,12 @@ class Cluster:
     """An asyncio connection to the cluster of `client`, for the event loop of one pool."""
 
     def __init__(self, client: ClientBase, log: PoolLog) -> None:
-        self.timeout_s = None if client._nodes.timeouts.follows else client.timeout_s
-        self._nodes = copy.copy(client._nodes)      # bound to the same cluster id
-        self._nodes.redirected = None
-        self._runner = AsyncRunner(self._nodes, self.timeout_s, None)
+        self.timeout_s: float | None = None     # the time limit of a call, if the user has set one
+        if not client._nodes.timeouts.follows:
+            self.timeout_s = client.timeout_s
+        self._nodes = copy.copy(client._nodes)      # the copy is bound to the same cluster id
+        self._nodes.redirected = None               # do not report redirects to the leader
+        self._runner = AsyncRunner(self._nodes, self.timeout_s, resume=None)
         self._routes = self._runner._routes
         self.client_state = self._runner._client_state
         self._retries = RetryRule(self._routes, log.warn)
@@ -53,22 +59,27 @@ class Cluster:
 
     @property
     def is_unreachable(self) -> bool:
+        """Whether no node of any shard can be reached."""
         return all(nodes.is_unreachable for nodes in self._routes.all_nodes())
 
     def shard_of(self, queue: str) -> Nodes:
         """Return the queue's shard as far as it is known. A move can change it at any time."""
         routes = self._routes
-        return routes.home if routes.map is None else routes.owner_of(slot_of(queue_name(queue)))
+        if routes.map is None:
+            return routes.home
+        return routes.owner_of(slot_of(queue_name(queue)))
 
     async def connect(self, queue: bytes) -> None:
-        """Raise RaftnetError unless the cluster answers, or any shard of a store. Later problems go
-        to the pool's log."""
-        asking = asyncio.create_task(self.try_once(lambda _: queues.size(queue)))
+        """Check the connection with a request about `queue`. Raises RaftnetError unless the cluster
+        answers; in a sharded store, any shard is enough. Later outages go to the pool's log."""
+        request = asyncio.create_task(self.try_once(lambda _: queues.size(queue)))
         try:
-            while not (await asyncio.wait([asking], timeout=_CONNECT_S))[0] and not self.is_sharded:
-                pass
-            if asking.done():
-                asking.result()
+            while True:
+                done, _ = await asyncio.wait([request], timeout=_CONNECT_S)
+                if done or self.is_sharded:
+                    break
+            if request.done():
+                request.result()
         except NoAnswerError:
             if not self.is_sharded:
                 raise
@@ -76,60 +87,76 @@ class Cluster:
             if not await self._is_shard_replaced(error):
                 raise
         finally:
-            asking.cancel()
+            request.cancel()
         for nodes in self._routes.all_nodes():
-            nodes.nobody = lambda text: self._retries.report(text.partition(" for up to ")[0])
+            nodes.nobody = self._report_outage
+
+    def _report_outage(self, text: str) -> None:
+        """Log that no node can be reached. The time limit is cut from the text, because a pool
+        keeps trying."""
+        self._retries.report(text.partition(" for up to ")[0])
 
     async def try_once(self, call: Call) -> Any:
         """Return the result of a call, or raise its error."""
         return await self._runner._perform(call(self._runner._caller))
 
     async def perform(self, call: Call | Combined, waits_for_memory: bool = True) -> Any:
-        """Return the result of a call, however long an outage lasts. Raises RefusedError if the
-        refusal cannot heal, as after a restore; without `waits_for_memory`, also for FULL."""
+        """Return the result of a call, however long an outage lasts.
+
+        Raises RefusedError if a retry cannot help, as after a restore. If `waits_for_memory` is
+        false, a refusal with FULL is raised too."""
         pause_s = 0.0
         while True:
             try:
                 if isinstance(call, Combined):
-                    return await call.send(self._runner,
-                                           partial(self._retries.resumes, call.commands[0]))
+                    resumes = partial(self._retries.resumes, call.commands[0])
+                    return await call.send(self._runner, resumes)
                 return await follow(call(self._runner._caller), self._send)
             except NoAnswerError as error:
                 pause_s = self._retries.pause_after(error, pause_s)
             except RefusedError as error:
-                if not (is_transient(error) or await self._is_shard_replaced(error)) or (
-                        error.code == ErrorCode.FULL and not waits_for_memory):
+                may_heal = is_transient(error) or await self._is_shard_replaced(error)
+                if not may_heal:
+                    raise
+                if error.code == ErrorCode.FULL and not waits_for_memory:
                     raise
                 pause_s = self._retries.pause_after(error, pause_s)
                 await asyncio.sleep(pause_s)
 
     def _send(self, request: Request) -> Any:
+        """Send one request of a call. A command that times out is resumed in its session."""
         if isinstance(request, Command):
             request = request._replace(resumes=partial(self._retries.resumes, request.command))
         return self._runner._perform(request)
 
     async def _is_shard_replaced(self, error: RefusedError) -> bool:
-        """Return whether another cluster has the address of one shard, but not of all. That ends
-        when a restored shard is synced, and must not stop the queues of the others."""
+        """Return whether the error means that a different cluster answers at the address of some
+        shards, but not of all. That state ends when a restored shard is synced, and it must not
+        stop the queues of the other shards."""
         routes = self._routes
         if error.code != ErrorCode.WRONG_CLUSTER or routes.map is None:
             return False
         for number in routes.map.in_use():
-            with contextlib.suppress(RefusedError):
+            try:
                 with contextlib.suppress(NoAnswerError):
                     await self._runner._perform(
                         self._runner._router().view(routes.nodes_of(number), OTHER_SHARD_S))
-                return True
+            except RefusedError:
+                continue
+            return True     # this shard is intact, or only unreachable
         return False
 
     async def close(self, limit_s: float = _CLOSE_S) -> None:
-        """Return the messages that cancelled leases have received, and close the connection. If no
-        node can be reached, there is no failover to wait for."""
+        """Give back the messages that cancelled leases have received, and close the connection.
+        Returns early if no node can be reached, because then there is no failover to wait for."""
         closing = asyncio.create_task(self._runner._close(limit_s))
         try:
-            while not (await asyncio.wait([closing], timeout=_REDIAL_S))[0]:
+            while True:
+                done, _ = await asyncio.wait([closing], timeout=_CLOSE_CHECK_S)
+                if done:
+                    closing.result()
+                    return
                 if self.is_unreachable:
                     return
-            closing.result()
         finally:
             closing.cancel()

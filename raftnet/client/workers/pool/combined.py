@@ -2,8 +2,10 @@
 
 The cluster executes them in order and independently. Unlike in a transaction, a stale receipt
 therefore undoes nothing, and consumers that already wait are served between an acknowledgement and
-the lease that follows it. The request goes to one shard, that of the first command by the client's
-map. A command whose names are not all on that shard gets the status MOVED.
+the lease that follows it.
+
+The request goes to the shard that owns the first command, according to the client's map. A command
+whose queues and keys are not all on that shard is not sent, and gets the status MOVED.
 """
 
 from typing import NamedTuple
@@ -18,11 +20,11 @@ from raftnet.wire.commands import Status
 from raftnet.wire.slots import slot_of, subjects_of
 
 Result = tuple[int, bytes]      # a command's status and payload
-_MOVED: Result = Status.MOVED, b""
+_MOVED: Result = (Status.MOVED, b"")
 
 
 class Combined(NamedTuple):
-    """Encoded commands, none of which waits. They are executed exactly once."""
+    """Encoded commands that are executed exactly once. None of them may be a waiting command."""
 
     commands: list[bytes]
 
@@ -38,20 +40,26 @@ class Combined(NamedTuple):
         routes = runner._routes
         if not routes.is_needed:
             return await self._send(runner, routes.home, self.commands, resumes)
-        owners = [{routes.owner_of(slot_of(subject))
-                   for subject in subjects_of(command[OPERATION_AT:])}
-                  for command in self.commands]
+
+        owners = []     # for each command, the shards that own its queues and keys
+        for command in self.commands:
+            subjects = subjects_of(command[OPERATION_AT:])
+            owners.append({routes.owner_of(slot_of(subject)) for subject in subjects})
         results = [_MOVED] * len(owners)
-        if len(owners[0]) == 1:
-            places = [place for place, some in enumerate(owners) if some == owners[0]]
-            found = await self._send(runner, next(iter(owners[0])),
-                                     [self.commands[place] for place in places], resumes)
-            for place, result in zip(places, found, strict=True):
-                results[place] = result
+        if len(owners[0]) != 1:
+            return results
+
+        (shard,) = owners[0]
+        indexes = [index for index, shards in enumerate(owners) if shards == owners[0]]
+        commands = [self.commands[index] for index in indexes]
+        answers = await self._send(runner, shard, commands, resumes)
+        for index, answer in zip(indexes, answers, strict=True):
+            results[index] = answer
         return results
 
     async def _send(self, runner: AsyncRunner, nodes: Nodes, commands: list[bytes],
                     resumes: Resumes) -> list[Result]:
+        """Send commands to one shard. `resumes` decides whether to keep waiting after a timeout."""
         link = runner._for_this_loop.at(nodes)
         slot = link.take()
         session = slot.session
