@@ -1,0 +1,267 @@
+"""Settler: settles the messages of finished jobs, and then counts and logs the jobs.
+
+To settle a message is to acknowledge, nack, release or reject it, or to remove it after a cancel.
+
+If a request with several results is refused, each result is sent alone. A result that cannot be
+stored fails its job, which is not repeated; only the child of a gather is retried. Like broker.py,
+this file awaits only the cluster.
+"""
+
+import contextlib
+from collections.abc import Callable
+from functools import partial
+
+from raftnet.client.calls import cancelling, leases, workflows
+from raftnet.client.calls.queues import describe
+from raftnet.client.calls.steps import OPERATION_AT, Command
+from raftnet.client.values.checks import milliseconds, queue_name, to_bytes
+from raftnet.client.values.endings import ACK, CANCELLED, Ending
+from raftnet.client.values.receipts import default_consumer, read_leased
+from raftnet.client.values.results import JobResult
+from raftnet.client.values.statuses import check_status, is_too_old
+from raftnet.client.workers import failures
+from raftnet.client.workers.attempts import Cause
+from raftnet.client.workers.core.actions import Lease, Settle
+from raftnet.client.workers.core.core import PoolCore
+from raftnet.client.workers.core.jobs import Job, by_route
+from raftnet.client.workers.pool import polls
+from raftnet.client.workers.pool.cluster import Cluster
+from raftnet.client.workers.pool.combined import Combined
+from raftnet.client.workers.pool.log import PoolLog
+from raftnet.client.workers.pool.publishing import Publisher
+from raftnet.client.workers.pool.sweeping import Sweeping
+from raftnet.errors import ErrorCode, RaftnetError, RefusedError
+from raftnet.wire.commands import Status
+from raftnet.wire.kvcommands import encode_kv_get
+from raftnet.wire.queuecommands import Setting, encode_lease, newest_form
+from raftnet.wire.queueresults import Outcome
+from raftnet.wire.reservedkeys import JobKeys
+
+_DOUBLINGS_MAX = 63
+_NO_ROOM = JobResult.failure("the result was not stored, because the nodes have no room left")
+
+_QueueSettings = dict[Setting, int]
+
+
+class Settler:
+    """Carries out the core's Settle requests. `clock` returns the core's time."""
+
+    def __init__(self, core: PoolCore, cluster: Cluster, log: PoolLog, clock: Callable[[], float],
+                 publisher: Publisher, sweeping: Sweeping) -> None:
+        self._core = core
+        self._cluster = cluster
+        self._log = log
+        self._clock = clock
+        self._publisher = publisher
+        self._sweeping = sweeping
+        # The arguments of a lease are encoded once, because most acknowledgements carry a lease.
+        self._encoded_names = {queue: queue_name(queue) for queue in core.settings.queues}
+        self._lease_s = core.settings.lease_s
+        self._lease_ms = milliseconds(self._lease_s, "lease_s")
+        self._consumer = default_consumer().encode()
+
+    async def settle(self, settle: Settle) -> None:
+        """Send the request, set the `outcome` of each job, and answer the core."""
+        jobs = settle.jobs
+        try:
+            if settle.ending == ACK:
+                await self._acknowledge(jobs, settle)
+                children = [job for job in jobs if job.is_child]
+                if children:
+                    await self._wake_parents(children)
+            elif settle.ending == CANCELLED:
+                await self._remove_cancelled(jobs)
+            elif settle.ending is not None:
+                await self._give_back(settle.ending, jobs)
+        except RefusedError as error:
+            # A request with leases does not follow a move. The core sends its jobs again.
+            if error.code == ErrorCode.MOVED and settle.leases is not None:
+                self._core.settled(settle, self._clock(), has_moved=True)
+                return
+            self._conclude(settle, settings_by_queue={})
+            raise
+
+        # The log says when a job is retried, which may depend on the backoff of its queue.
+        settings_by_queue = {}
+        for queue in dict.fromkeys(job.message.queue for job in jobs if _has_backoff(job)):
+            with contextlib.suppress(RaftnetError):
+                description = await self._cluster.try_once(
+                    partial(describe, queue=self._encoded_names[queue], local=None))
+                settings_by_queue[queue] = description.settings
+        self._conclude(settle, settings_by_queue)
+
+    def _conclude(self, settle: Settle, settings_by_queue: dict[str, _QueueSettings]) -> None:
+        """Answer the core, and pass the jobs to the figures, the sweeps and the log."""
+        self._core.settled(settle, self._clock())
+        self._publisher.add(settle.jobs)
+        for job in settle.jobs:
+            if job.task and job.is_acknowledged:
+                self._sweeping.add(job.message)
+            if job.started is not None:
+                self._log.job(job, _retry_delay_s(job, settings_by_queue.get(job.message.queue)))
+
+    # --- acknowledging
+
+    async def _acknowledge(self, jobs: list[Job], settle: Settle | None = None) -> None:
+        """Acknowledge the jobs with their results. With `settle`, also send its leases."""
+        messages = [job.message for job in jobs]
+        results = [job.result for job in jobs if job.result is not None]
+        # Only a request whose results cannot get any smaller waits until the nodes have room.
+        waits_for_memory = not results or results == [_NO_ROOM]
+        try:
+            if results:
+                ack = leases.ack_results(messages, results)
+            else:
+                ack = leases.ack(messages)
+            outcomes = await self._send_with_leases(ack, settle, waits_for_memory)
+        except RefusedError as error:
+            if error.code == ErrorCode.MOVED or not results:
+                raise
+            if is_too_old(error):       # the cluster cannot store results yet
+                for job in jobs:
+                    job.result = None
+                await self._acknowledge(jobs)
+            elif len(jobs) > 1:         # a receipt is stale, or the results are too large together
+                for job in jobs:
+                    await self._acknowledge([job])
+            elif error.code == ErrorCode.FULL:
+                await self._settle_without_room(jobs[0], error)
+            else:
+                raise
+            return
+        for job, outcome in zip(jobs, outcomes, strict=True):
+            job.outcome = outcome
+
+    async def _settle_without_room(self, job: Job, error: RefusedError) -> None:
+        """Settle a job whose result the nodes have no room for. The child of a gather is given
+        back, and any other job gets a failure as its result."""
+        if job.is_child:
+            job.result = None
+            job.is_requested = False
+            job.cause = Cause.UNABLE
+            job.ending = job.ending_for(job.cause, error.with_traceback(None))
+            await self._give_back(job.ending, [job])
+        else:
+            job.result = _NO_ROOM
+            await self._acknowledge([job])
+
+    async def _send_with_leases(self, ack: Command[list[Outcome]], settle: Settle | None,
+                                waits_for_memory: bool) -> list[Outcome]:
+        """Send an acknowledgement, and return the outcome for each message.
+
+        If they fit, the same request has the leases that replace the jobs, and asks for each child
+        of a gather whether its parent is waiting."""
+        if settle is None or settle.leases is None:
+            return await self._cluster.perform(lambda _: ack, waits_for_memory)
+
+        children = [job for job in settle.jobs if job.is_child]
+        commands = [ack.command]
+        commands += map(self._encode_lease, settle.leases)
+        commands += [encode_kv_get(_awaited_key(child)) for child in children]
+        request = Combined(commands)
+        if not request.fits:
+            request = Combined([ack.command])
+        results = await self._cluster.perform(request, waits_for_memory)
+
+        # Both loops are empty if the acknowledgement was sent alone.
+        ack_status, ack_payload = results[0]
+        lease_results = results[1:]
+        awaited_results = results[1 + len(settle.leases):]
+        for lease, (status, payload) in zip(settle.leases, lease_results, strict=False):
+            messages = read_leased(status, payload, lease_s=self._lease_s, queue=lease.queue)
+            if messages or status == Status.EMPTY:
+                self._core.leasing.replaced(settle, lease, messages)
+            else:
+                self._core.leasing.replaced(settle, lease, None)        # the lease was refused
+        check_status(ack_status, ack_payload, ack.command[OPERATION_AT])
+        for child, (status, _) in zip(children, awaited_results, strict=False):
+            child.is_child = status != Status.EMPTY     # without the key, no parent needs waking
+        return ack.read(ack_status, ack_payload)
+
+    def _encode_lease(self, lease: Lease) -> bytes:
+        command = encode_lease(self._encoded_names[lease.queue], self._lease_ms, lease.count,
+                               wait_ms=0, consumer=self._consumer)
+        if self._cluster.client_state.takes_newest:
+            return newest_form(command)
+        return command
+
+    async def _wake_parents(self, children: list[Job]) -> None:
+        """Wake the parents of the children that have ended for good. If this fails, a parent wakes
+        by its timer."""
+        ended = [job for job in children
+                 if job.is_acknowledged or job.outcome == Outcome.DEAD_LETTERED]
+        for jobs in by_route(ended, self._cluster).values():
+            with contextlib.suppress(RaftnetError):
+                keys = [_awaited_key(job) for job in jobs]
+                await self._cluster.try_once(partial(workflows.wake_parents, requests=keys))
+
+    # --- the other endings
+
+    async def _remove_cancelled(self, jobs: list[Job]) -> None:
+        """Remove the messages of cancelled jobs, which are all of one queue."""
+        messages = [job.message for job in jobs]
+        outcomes = await self._cluster.perform(partial(cancelling.remove_leased, leased=messages))
+        for job, outcome in zip(jobs, outcomes, strict=True):
+            job.outcome = outcome
+        ids = [message.id for message in messages]
+        await polls.complete_cancels(self._cluster, messages[0].queue, ids)
+
+    async def _give_back(self, ending: Ending, jobs: list[Job]) -> None:
+        """Nack, release or reject the jobs' messages. A failed job whose task has `on_failure`
+        needs a request of its own (failures.py)."""
+        alone = []
+        together = []
+        for job in jobs:
+            if job.policy.has_on_failure and ending.verb != "release":
+                alone.append(job)
+            else:
+                together.append(job)
+        if together:
+            await self._give_back_together(ending, together)
+        for job in alone:
+            job.outcome, warning = await self._cluster.perform(
+                partial(failures.settle, message=job.message, ending=ending))
+            if warning:
+                self._log.warn(warning)
+
+    async def _give_back_together(self, ending: Ending, jobs: list[Job]) -> None:
+        """Give messages back in one request. A cluster that is too old to reject gets a nack."""
+        messages = [job.message for job in jobs]
+        try:
+            outcomes = await self._cluster.perform(
+                partial(leases.settle, receipts=messages, ending=ending))
+        except RefusedError as error:
+            if ending.verb != "reject" or not is_too_old(error):
+                raise
+            self._log.warn(f"{error}; retrying the job instead")
+            await self._give_back_together(Ending("nack", delay_s=None, reason=ending.reason), jobs)
+            return
+        for job, outcome in zip(jobs, outcomes, strict=True):
+            # The message knows the request that was executed: a nack, if a release was refused.
+            job.ending = job.message._ending or ending
+            job.outcome = outcome
+
+
+def _awaited_key(child: Job) -> bytes:
+    """Return the key that exists while a parent is waiting for this child."""
+    return to_bytes(JobKeys(child.message.queue, child.message.id).awaited)
+
+
+def _has_backoff(job: Job) -> bool:
+    """Return whether a settled job is retried after its queue's backoff. That includes a rejected
+    job whose queue has no dead-letter queue."""
+    assert job.ending is not None
+    leaves_delay_to_queue = job.ending.verb == "reject" or job.ending.delay_s is None
+    return leaves_delay_to_queue and job.outcome == Outcome.DONE
+
+
+def _retry_delay_s(job: Job, settings: _QueueSettings | None) -> float | None:
+    """Return the time until a job's retry, or None if that is not known."""
+    assert job.ending is not None
+    if not _has_backoff(job):
+        return job.ending.delay_s
+    if settings is None:
+        return None
+    doublings = min(job.message.deliveries - 1, _DOUBLINGS_MAX)
+    backoff_ms = settings[Setting.BACKOFF_MS] << doublings
+    return min(backoff_ms, settings[Setting.BACKOFF_MAX_MS]) / 1000
