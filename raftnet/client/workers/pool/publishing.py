@@ -1,7 +1,8 @@
 """Publisher: writes a pool's figures to one key for each of its queues (values/poolfigures.py).
 
 No job waits for a write. Counts are totals, so the next write makes up for one that has failed. A
-pool without an app publishes a queue only after it has had trouble there.
+pool without an app publishes a queue only after most of its recent jobs there have failed, or a
+running job has lost its lease.
 """
 
 import asyncio
@@ -13,7 +14,7 @@ from collections import defaultdict
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 from raftnet.client.calls.execute import execute
 from raftnet.client.values.checks import to_bytes
@@ -30,51 +31,91 @@ from raftnet.wire.jobs import JOB_QUEUE_BYTES_MAX
 from raftnet.wire.queueresults import Outcome
 from raftnet.wire.surveys import POOL_FOLDER, POOL_KEPT_MS
 
-CHANGED_S, BUSY_S, RETRY_S, IDLE_S = 2, 6, 10, 30       # between two writes; each divides the last
+# The time between two writes of a queue. A queue is written when the pool's age is a multiple of
+# its interval. Each interval divides IDLE_S, so that the queues share their requests.
+CHANGED_S = 2               # its figures have changed
+BUSY_S = 6                  # it has running jobs, or its value is large
+RETRY_S = 10                # its last write has failed
+IDLE_S = 30
+
 LAST_WRITE_S = 2.0          # how long a pool that has settled all messages waits for its write
-TASKS_MAX, RUNNING_MAX = 500, 1_000     # of one queue
+TASKS_MAX = 500             # further tasks of a queue are counted without their names
+RUNNING_MAX = 1_000         # the running jobs that are listed for each queue
 _LARGE_BYTES = 64 * 1024    # a larger value is written only every BUSY_S
-_REQUEST_BYTES, _REQUEST_KEYS = 512 * 1024, 500
-_DONE = Outcome.DONE        # looking it up in its class is slow
+_REQUEST_BYTES = 512 * 1024     # a request of this size takes no further key
+_REQUEST_KEYS = 500
+_DONE = Outcome.DONE        # an optimisation: looking up a member of an enum is slow
 
 
 @dataclass
 class _Queue:
+    """The figures of one queue, and when to write them."""
+
     is_published: bool
-    tallies: dict[str, Tally] = field(default_factory=dict)
-    running: list[Job] = field(default_factory=list)
-    has_changed: bool = True
-    pause_s: int = CHANGED_S
+    tallies: dict[str, Tally] = field(default_factory=dict)     # by task
+    running: list[Job] = field(default_factory=list)            # as of the last tick
+    has_changed: bool = True            # since the last write
+    changed_interval_s: int = CHANGED_S
+
+    @property
+    def interval_s(self) -> int:
+        """The current time between two writes."""
+        if self.has_changed:
+            return self.changed_interval_s
+        if self.running:
+            return BUSY_S
+        return IDLE_S
+
+
+class _RunningRow(NamedTuple):
+    """A running job, with its fields in the published order."""
+
+    id: int
+    task: str
+    attempt: int
+    age_s: float
+    state: str
 
 
 class Publisher:
-    """`clock` returns the core's time. Nothing is counted before `start`."""
+    """The figures of one pool. `clock` returns the core's time."""
 
     def __init__(self, core: PoolCore, cluster: Cluster, clock: Callable[[], float]) -> None:
-        self._core, self._cluster, self._clock = core, cluster, clock
-        self._folder = POOL_FOLDER + os.urandom(4).hex().encode()
-        self._about = {"name": default_consumer(), "started": round(time.time()),
-                       "processes": core.settings.processes,
-                       "concurrency": core.settings.concurrency}
-        self._unnamed = UNKNOWN
+        self._core = core
+        self._cluster = cluster
+        self._clock = clock
+        self._key_suffix = POOL_FOLDER + os.urandom(4).hex().encode()       # after a queue's name
+        self._pool_fields = {
+            "name": default_consumer(),
+            "started": round(time.time()),
+            "processes": core.settings.processes,
+            "concurrency": core.settings.concurrency,
+        }
+        self._unnamed = UNKNOWN     # stands for the task of a job that has none
         self._queues: dict[str, _Queue] = {}
-        self._ended = defaultdict[tuple[str, str, str], list[float]](list)      # not yet tallied
+        # The durations of the jobs that have ended since the last tick, by queue, task and outcome.
+        # They are tallied in bulk, to keep `add` fast.
+        self._ended: defaultdict[tuple[str, str, str], list[float]] = defaultdict(list)
         self._ticking: asyncio.Task[None] | None = None
-        self._writes: dict[Hashable, asyncio.Task[None]] = {}       # by shard
+        self._writes: dict[Hashable, asyncio.Task[None]] = {}       # the latest of each shard
 
     def start(self, has_app: bool) -> None:
+        """Start counting and writing. Jobs that end before this call are not counted."""
         self._unnamed = UNKNOWN if has_app else FUNCTION
-        self._queues = {name: _Queue(has_app) for name in self._core.settings.queues
+        self._queues = {name: _Queue(is_published=has_app) for name in self._core.settings.queues
                         if len(to_bytes(name)) <= JOB_QUEUE_BYTES_MAX}
         self._ticking = asyncio.create_task(self._run())
 
     def add(self, jobs: list[Job]) -> None:
         """Count jobs that have left the pool."""
         for job in jobs:
-            if (queue := job.message.queue) not in self._queues or job.started is None:
+            queue = job.message.queue
+            if queue not in self._queues or job.started is None:
                 continue
-            task, outcome = job.task, "done"
-            if not (job.ending is ACK and job.outcome == _DONE and job.result is None):
+            task = job.task
+            if job.ending is ACK and job.outcome == _DONE and job.result is None:
+                outcome = "done"        # an optimisation for the usual case
+            else:
                 outcome = outcome_of(job)
                 if job.cause is Cause.UNKNOWN_TASK:
                     task = UNKNOWN
@@ -83,10 +124,14 @@ class Publisher:
             self._ended[queue, task, outcome].append(job.duration_s)
 
     def _tally(self, queue: str, task: str) -> Tally:
+        """Return the Tally of a task, which is created at its first use."""
         tallies = self._queues[queue].tallies
-        if not task or task not in tallies and len(tallies) >= TASKS_MAX:
+        has_no_room = task not in tallies and len(tallies) >= TASKS_MAX
+        if not task or has_no_room:
             task = self._unnamed
-        return tallies.get(task) or tallies.setdefault(task, Tally(self._clock()))
+        if task not in tallies:
+            tallies[task] = Tally(self._clock())
+        return tallies[task]
 
     async def _run(self) -> None:
         for second in itertools.count(0, CHANGED_S):
@@ -94,78 +139,127 @@ class Publisher:
             await asyncio.sleep(CHANGED_S)
 
     def tick(self, second: int | None) -> None:
-        """Start the writes that are due in this second of the pool's life. None is its end."""
-        self._collect()
-        due = defaultdict[Hashable, list[str]](list)
+        """Start the writes that are due in this second of the pool's life. With None, the pool is
+        ending, and all published queues are written."""
+        is_last = second is None
+        self._tally_ended_jobs()
+        self._note_running_jobs()
+
+        due: defaultdict[Hashable, list[str]] = defaultdict(list)       # the queues, by shard
         for name, queue in self._queues.items():
-            pause_s = queue.pause_s if queue.has_changed else BUSY_S if queue.running else IDLE_S
-            if queue.is_published and (second is None or second % pause_s == 0):
+            is_due = second is None or second % queue.interval_s == 0
+            if queue.is_published and is_due:
                 due[self._cluster.shard_of(name)].append(name)
         for shard, names in due.items():
-            if not (earlier := self._writes.get(shard)) or earlier.done() or second is None:
-                self._writes[shard] = asyncio.create_task(
-                    self._write(names, second is None, earlier))
+            earlier = self._writes.get(shard)
+            if earlier is None or earlier.done() or is_last:
+                self._writes[shard] = asyncio.create_task(self._write(names, is_last, earlier))
 
-    def _collect(self) -> None:
-        now, running = self._clock(), defaultdict[str, list[Job]](list)
+    def _tally_ended_jobs(self) -> None:
+        now = self._clock()
         for (name, task, outcome), durations in self._ended.items():
-            (tally := self._tally(name, task)).add(outcome, durations, now)
-            self._queues[name].has_changed = True
-            self._queues[name].is_published |= task == "" and bool(failing(tally.periods(now)))
+            tally = self._tally(name, task)
+            tally.add(outcome, durations, now)
+            queue = self._queues[name]
+            queue.has_changed = True
+            if task == "" and failing(tally.periods(now)):
+                queue.is_published = True
         self._ended.clear()
+
+    def _note_running_jobs(self) -> None:
+        running_by_queue: defaultdict[str, list[Job]] = defaultdict(list)
         for worker in self._core.workers:
             for job in worker.jobs.values():
                 if job.started is not None:
-                    running[job.message.queue].append(job)
+                    running_by_queue[job.message.queue].append(job)
         for name, queue in self._queues.items():
-            queue.has_changed |= queue.running != running[name]
-            queue.is_published |= any(job.message.lost for job in running[name])
-            queue.running = running[name]
+            running = running_by_queue[name]
+            if running != queue.running:
+                queue.has_changed = True
+            if any(job.message.lost for job in running):
+                queue.is_published = True
+            queue.running = running
 
     async def _write(self, names: list[str], is_last: bool,
                      earlier: asyncio.Task[None] | None) -> None:
+        """Write the named queues of one shard, after that shard's `earlier` write has ended."""
         if earlier is not None:
             await earlier
         while names:
-            puts: dict[str, dict[str, Any]] = {}
-            size = 0
-            while names and size < _REQUEST_BYTES and len(puts) < _REQUEST_KEYS:
-                queue = self._queues[name := names.pop()]
-                size += len(value := self._encode(queue, is_last))
-                queue.has_changed = False
-                queue.pause_s = BUSY_S if len(value) > _LARGE_BYTES else CHANGED_S
-                puts[name] = {"put": to_bytes(name) + self._folder, "value": value,
-                              "ttl": POOL_KEPT_MS / 1000}
+            puts = self._take_puts(names, is_last)
             try:
                 await self._cluster.try_once(
                     partial(execute, operations=list(puts.values()), when=None))
             except RaftnetError:        # readers see that the pool is silent
                 for name in puts:
-                    self._queues[name].has_changed, self._queues[name].pause_s = True, RETRY_S
+                    self._queues[name].has_changed = True
+                    self._queues[name].changed_interval_s = RETRY_S
+
+    def _take_puts(self, names: list[str], is_last: bool) -> dict[str, dict[str, Any]]:
+        """Remove as many queues from `names` as fit into one request, and return the operation that
+        writes each. These queues count as written from now on."""
+        puts: dict[str, dict[str, Any]] = {}
+        size = 0
+        while names and size < _REQUEST_BYTES and len(puts) < _REQUEST_KEYS:
+            name = names.pop()
+            queue = self._queues[name]
+            value = self._encode(queue, is_last)
+            size += len(value)
+            queue.has_changed = False
+            if len(value) > _LARGE_BYTES:
+                queue.changed_interval_s = BUSY_S
+            else:
+                queue.changed_interval_s = CHANGED_S
+            puts[name] = {"put": to_bytes(name) + self._key_suffix, "value": value,
+                          "ttl": POOL_KEPT_MS / 1000}
+        return puts
 
     def _encode(self, queue: _Queue, is_last: bool) -> bytes:
+        """Return the value of a queue's key."""
         now = self._clock()
-        running = [(job.message.id, job.task or self._unnamed, job.message.deliveries,
-                    round(now - (job.started or now), 1),
-                    "stopping" if job.is_cancelled else "lost" if job.message.lost else "running")
-                   for job in queue.running]
-        return json.dumps(self._about | {
-            "next_s": None if is_last else BUSY_S if running else IDLE_S, "busy": len(running),
-            "running": sorted(running, key=lambda row: -row[3])[:RUNNING_MAX],
-            "tasks": {task: tally.document(now) for task, tally in queue.tallies.items()}},
-            ensure_ascii=False, separators=(",", ":")).encode(errors="replace")
+        running = [self._running_row(job, now) for job in queue.running]
+        running.sort(key=lambda row: row.age_s, reverse=True)
+        if is_last:
+            next_s = None
+        elif running:
+            next_s = BUSY_S
+        else:
+            next_s = IDLE_S
+        document = self._pool_fields | {
+            "next_s": next_s,
+            "busy": len(running),
+            "running": running[:RUNNING_MAX],
+            "tasks": {task: tally.document(now) for task, tally in queue.tallies.items()},
+        }
+        text = json.dumps(document, ensure_ascii=False, separators=(",", ":"))
+        return text.encode(errors="replace")
+
+    def _running_row(self, job: Job, now: float) -> _RunningRow:
+        message = job.message
+        if job.is_cancelled:
+            state = "stopping"
+        elif message.lost:
+            state = "lost"
+        else:
+            state = "running"
+        age_s = round(now - (job.started or now), 1)
+        return _RunningRow(message.id, job.task or self._unnamed, message.deliveries, age_s, state)
 
     async def finish(self) -> None:
-        """Write the final figures, and wait briefly for that."""
+        """Write the final figures, and wait briefly for that, unless no node can be reached."""
         if self._ticking is not None:
             self._ticking.cancel()
-        self.tick(None)
-        pending, end = set(self._writes.values()), self._clock() + LAST_WRITE_S
-        while pending and self._clock() < end:
+        self.tick(second=None)
+        pending = set(self._writes.values())
+        deadline = self._clock() + LAST_WRITE_S
+        while pending and self._clock() < deadline:
             _, pending = await asyncio.wait(pending, timeout=LAST_WRITE_S / 10)
             if self._cluster.is_unreachable:
                 return
 
     def abandon(self) -> None:
-        for task in filter(None, (self._ticking, *self._writes.values())):
-            task.cancel()
+        """Start no more writes, and stop waiting for the writes in flight."""
+        if self._ticking is not None:
+            self._ticking.cancel()
+        for write in self._writes.values():
+            write.cancel()

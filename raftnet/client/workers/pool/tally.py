@@ -1,9 +1,14 @@
-"""Tally: a pool's counts of the attempts of one task."""
+"""Tally: a pool's counts of the attempts of one task (docs/internals/details.md, Figures).
+
+An outcome is one of poolfigures.OUTCOMES. A period holds the attempts of a few seconds. A kind of
+reason stands for all variants of one failure's text.
+"""
 
 from bisect import bisect_left
 from collections import Counter, deque
+from dataclasses import dataclass
 from itertools import repeat
-from typing import Any
+from typing import Any, NamedTuple
 
 from raftnet.client.values.endings import CANCELLED
 from raftnet.client.values.poolfigures import EDGES_S, WINDOW_S, Period, kind_of
@@ -11,81 +16,155 @@ from raftnet.client.workers.attempts import Cause
 from raftnet.client.workers.core.jobs import Job
 from raftnet.wire.queueresults import Outcome
 
-_PERIOD_S, _PERIODS = 5, 14
+_PERIOD_S = 5               # the shortest length of a period
+_PERIODS_MAX = 14
 _HALF_HOUR_S = 1800
-_KINDS_MAX, _KINDS_PUBLISHED = 100, 3       # of reasons
-_SHUTDOWNS = Cause.SHUTDOWN, Cause.INTERRUPTED
+_KINDS_MAX = 100            # the kinds of reason that are remembered
+_KINDS_PUBLISHED = 3
+_REASON_CHARACTERS_MAX = 255
+_TICK_FIELD = b', "tick": "'        # a schedule's message has this field near its end
+_TICK_TAIL_BYTES = 40
+_SHUTDOWNS = (Cause.SHUTDOWN, Cause.INTERRUPTED)
 
 
 def outcome_of(job: Job) -> str:
     """Return one of OUTCOMES for a job that has left the pool."""
     assert job.ending is not None
     verb = job.ending.verb
-    if job.ending == CANCELLED or job.is_cancelled and not job.is_acknowledged:
+    if job.ending == CANCELLED:
+        return "cancelled"
+    if job.is_cancelled and not job.is_acknowledged:
         return "cancelled"
     if job.outcome == Outcome.DEAD_LETTERED:
         return "failed"
-    if job.outcome != Outcome.DONE or verb == "nack" and job.cause in _SHUTDOWNS:
+    if job.outcome != Outcome.DONE:     # the lease has expired, or the request was refused
         return "interrupted"
-    if verb == "release" and not job.trace:     # with one, the worker could not start the job
-        return "waiting" if job.is_waiting else "interrupted"
+
     if verb == "ack":
-        return "failed" if job.trace or job.result and job.result.failed else "done"
-    return "retry" if verb == "nack" and job.is_requested else "failed"
+        has_failed_result = job.result is not None and job.result.failed
+        if job.trace or has_failed_result:
+            return "failed"
+        return "done"
+    if verb == "nack":
+        if job.cause in _SHUTDOWNS:
+            return "interrupted"
+        if job.is_requested:
+            return "retry"
+    # A release with a traceback is a failure: the worker could not start the job.
+    if verb == "release" and not job.trace:
+        if job.is_waiting:
+            return "waiting"
+        return "interrupted"
+    return "failed"
 
 
 def _reason_of(job: Job) -> str:
-    if job.result and job.result.failed:
+    """Return the text that says why a job has failed."""
+    if job.result is not None and job.result.failed:
         return job.result.data.decode(errors="replace")
-    return (job.ending and job.ending.reason or job.trace.rstrip().rpartition("\n")[2]
-            or "no reason given")[:255]
+    if job.ending is not None and job.ending.reason:
+        return job.ending.reason[:_REASON_CHARACTERS_MAX]
+    last_line = job.trace.rstrip().rpartition("\n")[2]
+    return last_line[:_REASON_CHARACTERS_MAX] or "no reason given"
+
+
+@dataclass(slots=True)
+class _PeriodCounts:
+    """The attempts that were counted between `start` and the start of the next period."""
+
+    start: float
+    attempts: int = 0
+    failed: int = 0
+
+
+class _Reason(NamedTuple):
+    """The failures of one kind of reason."""
+
+    last_time: float
+    weight: float       # the number of failures, faded until `last_time`
+    example: str
+
+    def weight_at(self, time: float) -> float:
+        """Return the number of failures, which fades to a tenth in WINDOW_S, so that an earlier
+        incident cannot hide a new one."""
+        return self.weight * 0.1 ** ((time - self.last_time) / WINDOW_S)
 
 
 class Tally:
-    """Times are those of the pool's monotonic clock."""
+    """The figures of one task in one queue. Times are those of the pool's monotonic clock."""
 
     def __init__(self, now: float) -> None:
-        self._outcomes, self._total_s, self._durations = Counter[str](), 0.0, Counter[int]()
-        # Two earlier copies of `_durations`; the recent ones are those since the older copy.
-        self._oldest, self._marked, self._marked_at = Counter[int](), Counter[int](), now
-        self._periods: deque[list[Any]] = deque(maxlen=_PERIODS)    # start, attempts, failed
-        self._reasons: dict[bytes, tuple[float, float, str]] = {}   # last time, weight, example
-        self._blocks_ticks = False
+        self._outcomes: Counter[str] = Counter()
+        self._total_s = 0.0
+        self._durations: Counter[int] = Counter()       # all attempts, by their bucket in EDGES_S
+        # `_durations` is copied at most every half hour. The recent attempts are those since the
+        # older of the last two copies.
+        self._older_copy: Counter[int] = Counter()
+        self._newer_copy: Counter[int] = Counter()
+        self._copied_at = now
+        self._periods: deque[_PeriodCounts] = deque(maxlen=_PERIODS_MAX)
+        self._reasons: dict[bytes, _Reason] = {}        # by kind; the latest is last
+        self._blocks_ticks = False      # the last failed job is a schedule's, and is retried
 
     def add(self, outcome: str, durations: list[float], now: float) -> None:
-        if now > self._marked_at + _HALF_HOUR_S:
-            self._oldest, self._marked, self._marked_at = self._marked, +self._durations, now
+        """Count one attempt with this outcome for each of the durations."""
+        if now > self._copied_at + _HALF_HOUR_S:
+            self._older_copy = self._newer_copy
+            self._newer_copy = self._durations.copy()
+            self._copied_at = now
         self._outcomes[outcome] += len(durations)
         self._total_s += sum(durations)
+        # For speed, `map` finds the buckets without a loop in Python. The last bucket has no end.
         self._durations.update(map(bisect_left, repeat(EDGES_S[:-1]), durations))
-        if not self._periods or now >= self._periods[-1][0] + _PERIOD_S:
-            self._periods.append([now, 0, 0])
-        self._periods[-1][1] += len(durations)
-        self._periods[-1][2] += len(durations) * (outcome == "failed")
+
+        if not self._periods or now >= self._periods[-1].start + _PERIOD_S:
+            self._periods.append(_PeriodCounts(now))
+        period = self._periods[-1]
+        period.attempts += len(durations)
+        if outcome == "failed":
+            period.failed += len(durations)
 
     def note_failure(self, job: Job, now: float) -> None:
-        kind = kind_of(reason := _reason_of(job))
-        self._reasons[kind] = now, 1 + _weight(self._reasons.pop(kind, (now, 0, "")), now), reason
+        """Remember why a job has failed. The attempt itself is counted by `add`."""
+        text = _reason_of(job)
+        kind = kind_of(text)
+        weight = 1.0
+        earlier = self._reasons.pop(kind, None)
+        if earlier is not None:
+            weight += earlier.weight_at(now)
+        self._reasons[kind] = _Reason(now, weight, text)
         if len(self._reasons) > _KINDS_MAX:
-            del self._reasons[next(iter(self._reasons))]
-        self._blocks_ticks = (job.outcome == Outcome.DONE and bool(job.message.group)
-                              and b', "tick": "' in job.message.data[-40:])
+            oldest_kind = next(iter(self._reasons))
+            del self._reasons[oldest_kind]
+
+        message = job.message
+        self._blocks_ticks = (job.outcome == Outcome.DONE and bool(message.group)
+                              and _TICK_FIELD in message.data[-_TICK_TAIL_BYTES:])
 
     def periods(self, now: float) -> list[Period]:
-        return [Period(round(now - start, 1), *counts) for start, *counts in self._periods]
+        """Return the last periods in which attempts have ended, the oldest first."""
+        return [Period(round(now - period.start, 1), period.attempts, period.failed)
+                for period in self._periods]
 
     def document(self, now: float) -> dict[str, Any]:
         """Return the JSON form of a TaskFigures."""
-        last = max(self._reasons.values(), default=(now,))[0]
-        reasons = sorted(((round(now - last, 1), round(_weight(each, last)), each[2])
-                          for each in self._reasons.values()), reverse=True)
-        return {"outcomes": self._outcomes, "total_s": round(self._total_s, 6),
-                "durations": list(self._durations.items()),
-                "recent": list((self._durations - self._oldest).items()),
-                "periods": self.periods(now), "reasons": reasons[:_KINDS_PUBLISHED],
-                "blocks_ticks": self._blocks_ticks}
+        return {
+            "outcomes": self._outcomes,
+            "total_s": round(self._total_s, 6),
+            "durations": list(self._durations.items()),
+            "recent": list((self._durations - self._older_copy).items()),
+            "periods": self.periods(now),
+            "reasons": self._commonest_reasons(now),
+            "blocks_ticks": self._blocks_ticks,
+        }
 
-
-def _weight(reason: tuple[float, float, str], now: float) -> float:
-    """Return a reason's count, which fades, so that an earlier incident cannot hide a new one."""
-    return reason[1] * 0.1 ** ((now - reason[0]) / WINDOW_S)
+    def _commonest_reasons(self, now: float) -> list[tuple[float, int, str]]:
+        """Return (age, count, example) for the kinds of reason with the highest weights. All are
+        weighed at the time of the task's last failure, and have that failure's age."""
+        if not self._reasons:
+            return []
+        last_failure = max(reason.last_time for reason in self._reasons.values())
+        age_s = round(now - last_failure, 1)
+        rows = [(age_s, round(reason.weight_at(last_failure)), reason.example)
+                for reason in self._reasons.values()]
+        return sorted(rows, reverse=True)[:_KINDS_PUBLISHED]
