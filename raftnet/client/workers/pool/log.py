@@ -1,13 +1,15 @@
 """PoolLog: the log of a worker pool, which goes to the logger "raftnet".
 
-Rules: a separate thread calls the handlers, so that an unread pipe cannot delay lease extensions.
-Lines that find no room are dropped and counted. The record of a job has the attribute `job`, a dict
-of its fields. A traceback follows the first line of the message, indented so that its text cannot
-pass for another line.
+A separate thread calls the handlers, so that an unread pipe cannot delay lease extensions. The
+records that wait for this thread are measured in units: one for each record, and more for a long
+text. If too many units are waiting, further records are dropped and counted.
 
-The records of worker processes go to the handlers of their own loggers. They have the attributes
-`in_job`, a dict that is empty between jobs, `plain_text` and `traceback`. They may fill only half
-of the room, and their senders are slowed down before any is dropped.
+The record of a job has the attribute `job`, a dict of its fields. A traceback follows the first
+line of the message, indented so that its text cannot be mistaken for another log line.
+
+A forwarded record comes from a worker process, and goes to the handlers of its own logger. It has
+the attributes `plain_text`, `traceback` and `in_job`, a dict that is empty between jobs. Forwarded
+records may fill only half of the room, and their senders are slowed down before any is dropped.
 """
 
 import contextlib
@@ -25,16 +27,19 @@ from raftnet.client.workers.channel import Logged
 from raftnet.client.workers.core.jobs import Job
 from raftnet.wire.queueresults import Outcome
 
-_WAITING_MAX = 10_000       # units: a line is one, and one more for each _UNIT characters
-_UNIT = 2_048
-_SLOW_FROM = 1_000          # waiting units, from which on each costs its sender _SLOW_S
-_SLOW_S = 0.0005
-_BUSY_S, _COLLECT_S = 0.01, 0.05    # if jobs end this often, their lines are collected for so long
+_WAITING_MAX = 10_000       # the units that may wait
+_UNIT_CHARACTERS = 2_048    # each full block of this many characters costs a further unit
+_SLOW_FROM = 1_000          # with this many waiting units, worker processes are slowed down
+_SLOW_S = 0.0005            # by this time for each unit that they send
+_BUSY_S = 0.01              # if lines follow each other within this time, they are collected
+_COLLECT_S = 0.05           # for this long, and then handled together
 _HEADINGS = ("Traceback (most recent call last):",
              "The above exception was the direct cause of the following exception:",
              "During handling of the above exception, another exception occurred:")
 
-_Waiting = tuple[logging.LogRecord, list[str] | None, int]      # Logged.files, and its units
+# A record, its Logged.files (None unless it is forwarded), and its units. It is a plain tuple for
+# speed, because every job may log a line.
+_Waiting = tuple[logging.LogRecord, list[str] | None, int]
 
 
 class PoolLog:
@@ -42,10 +47,12 @@ class PoolLog:
 
     def __init__(self) -> None:
         self._logger = logging.getLogger(NAME)
-        self._records: queue.SimpleQueue[_Waiting | None] = queue.SimpleQueue()
-        self._added = self._handled = 0     # units; each is changed by one thread
-        self._slow_until = 0.0
-        self._dropped = 0
+        self._records: queue.SimpleQueue[_Waiting | None] = queue.SimpleQueue()     # None ends it
+        # Each of these two totals is changed by only one thread, so they need no lock.
+        self._added_units = 0
+        self._handled_units = 0
+        self._slow_until = 0.0      # the end of the latest pause of a worker process
+        self._dropped = 0           # the dropped records that are not reported yet
         self._closing = threading.Event()
         self._thread = threading.Thread(target=self._handle, name="raftnet log", daemon=True)
         self._thread.start()
@@ -61,81 +68,88 @@ class PoolLog:
     def job(self, job: Job, delay_s: float | None) -> None:
         """Log the end of a job. `delay_s` is the time until its retry, if that is known."""
         assert job.ending is not None, "the job has ended"
-        message, (verb, _, reason) = job.message, job.ending
-        outcome = text = _outcome(job)
-        if outcome == "done" and not (job.result or job.trace
-                                      or self._logger.isEnabledFor(logging.INFO)):
-            return
-        if job.result is not None and job.result.failed and outcome == "done":
-            outcome = text = "failed"
+        outcome = _outcome(job)
+        is_plain_success = outcome == "done" and not job.result and not job.trace
+        if is_plain_success and not self._logger.isEnabledFor(logging.INFO):
+            return      # an optimisation: `_add` would discard the line
+
+        reason = job.ending.reason
+        if outcome == "done" and job.result is not None and job.result.failed:
+            outcome = "failed"
             reason = job.result.data.decode("utf-8", "replace")
         name, fields = _identify(job)
-        fields |= {"duration_s": round(job.duration_s, 3), "outcome": outcome}
+        fields["duration_s"] = round(job.duration_s, 3)
+        fields["outcome"] = outcome
+        text = outcome
+        is_expected = outcome in ("done", "waiting", "cancelled")
         if outcome == "retry":
             fields["retry_in_s"] = delay_s
-            text = "retry later" if delay_s is None else f"retry in {delay_s:.10g} s"
-            text += " (attempt not counted)" if verb == "release" else ""
+            text = _retry_text(delay_s, is_counted=job.ending.verb != "release")
+            is_expected = job.is_requested
         if reason and outcome != "cancelled":
             fields["reason"] = reason
             text += ": " + " ".join(reason.split())
-        is_expected = (outcome in ("done", "waiting", "cancelled")
-                       or outcome == "retry" and job.is_requested)
-        self._add(logging.INFO if is_expected and not job.trace else logging.WARNING,
-                  f"{name}, attempt {message.deliveries}, {job.duration_s:.3f} s: {text}",
-                  job.trace.rstrip(), fields)
+
+        level = logging.WARNING
+        if is_expected and not job.trace:
+            level = logging.INFO
+        line = f"{name}, attempt {job.message.deliveries}, {job.duration_s:.3f} s: {text}"
+        self._add(level, line, job.trace.rstrip(), fields)
 
     def forward(self, logged: Logged, job: Job | None) -> float:
-        """Log the record of a worker process. Returns how long to read nothing more from it."""
-        units = 1 + sum(len(each) for each in logged.fields.values() if type(each) is str) // _UNIT
-        waiting = self._added - self._handled
-        if waiting >= _WAITING_MAX // 2:
+        """Log the record of a worker process. Returns the seconds for which the pool should read
+        nothing more from that process."""
+        characters = sum(len(value) for value in logged.fields.values() if type(value) is str)
+        units = 1 + characters // _UNIT_CHARACTERS
+        waiting_units = self._added_units - self._handled_units
+        if waiting_units >= _WAITING_MAX // 2:
             self._dropped += 1
             return 0.0
-        record = logging.makeLogRecord(logged.fields)
-        text, trace = record.msg, record.exc_text or ""
-        name, fields = ("", {}) if job is None else _identify(job)
-        record.msg, record.exc_text = _indented(f"{name}: {text}" if name else text, trace), None
-        vars(record).update(in_job=fields, plain_text=text, traceback=trace)
-        self._note_dropped()
+        record = _forwarded_record(logged, job)
+        self._report_dropped()
         self._put(record, logged.files, units)
-        if waiting < _SLOW_FROM:
+        if waiting_units < _SLOW_FROM:
             return 0.0
         self._slow_until = max(self._slow_until, clock()) + units * _SLOW_S
         return self._slow_until - clock()
 
     def close(self) -> None:
         """Wait for the remaining lines to be written, but not for long."""
-        self._note_dropped()
+        self._report_dropped()
         self._records.put(None)
         self._closing.set()
         self._thread.join(END_S)
 
     def _add(self, level: int, text: str, trace: str = "",
-             job: dict[str, Any] | None = None) -> None:
+             job_fields: dict[str, Any] | None = None) -> None:
+        """Queue one of the pool's own lines, or drop it if there is no room."""
         if not self._logger.isEnabledFor(level):
             return
-        if self._added - self._handled >= _WAITING_MAX:
+        if self._added_units - self._handled_units >= _WAITING_MAX:
             self._dropped += 1
             return
-        self._note_dropped()
-        self._put(self._logger.makeRecord(
-            NAME, level, __file__, 0, _indented(text, trace), (), None,
-            extra={"job": job, "plain_text": text, "traceback": trace} if job else None),
-            None, 1 + len(trace) // _UNIT)
+        self._report_dropped()
+        extra = None
+        if job_fields:
+            extra = {"job": job_fields, "plain_text": text, "traceback": trace}
+        record = self._logger.makeRecord(NAME, level, __file__, 0, _indented(text, trace), (), None,
+                                         extra=extra)
+        self._put(record, files=None, units=1 + len(trace) // _UNIT_CHARACTERS)
 
     def _put(self, record: logging.LogRecord, files: list[str] | None, units: int) -> None:
-        self._added += units
+        self._added_units += units
         self._records.put((record, files, units))
 
-    def _note_dropped(self) -> None:
+    def _report_dropped(self) -> None:
         if self._dropped:
             text = f"dropped {self._dropped} log lines: the output is not being read"
-            self._put(self._logger.makeRecord(NAME, logging.WARNING, __file__, 0, text, (), None),
-                      None, 1)
+            record = self._logger.makeRecord(NAME, logging.WARNING, __file__, 0, text, (), None)
+            self._put(record, files=None, units=1)
             self._dropped = 0
 
     def _handle(self) -> None:
-        previous = 0.0
+        """Pass the waiting records to the handlers until `close`. This is the log's thread."""
+        previous_created = 0.0
         while (waiting := self._records.get()) is not None:
             record, files, units = waiting
             with contextlib.suppress(Exception):        # a broken handler must not end the log
@@ -143,49 +157,84 @@ class PoolLog:
                     self._logger.handle(record)
                 else:
                     _handle_forwarded(record, files)
-            self._handled += units
+            self._handled_units += units
             if files is None and record.levelno == logging.INFO:
                 # Waking for each line would take the GIL just when the pool starts its next jobs.
-                if record.created < previous + _BUSY_S and self._records.empty():
+                if record.created < previous_created + _BUSY_S and self._records.empty():
                     self._closing.wait(_COLLECT_S)
-                previous = record.created
+                previous_created = record.created
+
+
+def _forwarded_record(logged: Logged, job: Job | None) -> logging.LogRecord:
+    """Rebuild the record of a worker process, with the name of its job before its text."""
+    record = logging.makeLogRecord(logged.fields)
+    plain_text = record.msg
+    trace = record.exc_text or ""
+    text = plain_text
+    job_fields: dict[str, Any] = {}
+    if job is not None:
+        name, job_fields = _identify(job)
+        text = f"{name}: {plain_text}"
+    record.msg = _indented(text, trace)
+    record.exc_text = None
+    vars(record).update(in_job=job_fields, plain_text=plain_text, traceback=trace)
+    return record
 
 
 def _handle_forwarded(record: logging.LogRecord, files: list[str]) -> None:
-    """Call the program's handlers, except those of the files that already have the record."""
-    handlers = [each for logger in forwarding.chain(record.name) for each in logger.handlers]
+    """Call the program's handlers for a forwarded record. `files` are the files to which the worker
+    has already written the record; their handlers are skipped."""
+    handlers = []
+    for logger in forwarding.chain(record.name):
+        handlers += logger.handlers
     if not handlers and not files and logging.lastResort is not None:
         handlers = [logging.lastResort]
     for handler in handlers:
-        if (record.levelno >= max(handler.level, logging.root.manager.disable + 1)
-                and getattr(handler, "baseFilename", None) not in files):
+        is_disabled = record.levelno <= logging.root.manager.disable        # by logging.disable()
+        if is_disabled or record.levelno < handler.level:
+            continue
+        if getattr(handler, "baseFilename", None) not in files:
             handler.handle(record)
 
 
 def _indented(text: str, trace: str) -> str:
-    """Join the two, and indent the further lines that are not the structure of a traceback."""
+    """Join a text and its traceback. Each line after the first is indented, unless it belongs to
+    the structure of a traceback."""
     if not trace and text.isprintable():
         return text
     first, *rest = f"{text}\n{trace}".splitlines()
-    return "\n".join([first, *(line if _is_structure(line) else f"  {line}" for line in rest)])
+    lines = [first]
+    for line in rest:
+        if _is_traceback_structure(line):
+            lines.append(line)
+        else:
+            lines.append(f"  {line}")
+    return "\n".join(lines)
 
 
-def _is_structure(line: str) -> bool:
-    path = line.partition(":")[0]
-    name = path.rpartition(".")[2]      # of an exception's class, unlike `mail` and `WARNING`
-    return line[:1] in " " or line in _HEADINGS or (
-        " " not in path and name.isidentifier() and name.lower() != name != name.upper())
+def _is_traceback_structure(line: str) -> bool:
+    """Return whether a line is empty, indented or a heading, or starts with an exception class."""
+    if not line or line.startswith(" ") or line in _HEADINGS:
+        return True
+    dotted_name = line.partition(":")[0]
+    class_name = dotted_name.rpartition(".")[2]
+    # A class has mixed case, unlike the words that start a log line, such as `mail` and `WARNING`.
+    has_mixed_case = class_name not in (class_name.lower(), class_name.upper())
+    return " " not in dotted_name and class_name.isidentifier() and has_mixed_case
 
 
 def _identify(job: Job) -> tuple[str, dict[str, Any]]:
     """Return the text and the fields that identify a job in the log."""
     message = job.message
-    return (f"{message.queue}: {job.task and job.task + ', '}message {message.id}",
-            {"queue": message.queue, "id": message.id, "attempt": message.deliveries}
-            | ({"task": job.task} if job.task else {}))
+    fields = {"queue": message.queue, "id": message.id, "attempt": message.deliveries}
+    if not job.task:
+        return f"{message.queue}: message {message.id}", fields
+    fields["task"] = job.task
+    return f"{message.queue}: {job.task}, message {message.id}", fields
 
 
 def _outcome(job: Job) -> str:
+    """Return the log's word for what has happened to a job's message."""
     assert job.ending is not None
     if job.outcome is None:
         return "unconfirmed"
@@ -197,4 +246,16 @@ def _outcome(job: Job) -> str:
         return "dead-lettered"
     if job.task and job.is_waiting:
         return "waiting"        # the task has released its message, to continue later
-    return "done" if job.ending.verb == "ack" else "retry"
+    if job.ending.verb == "ack":
+        return "done"
+    return "retry"
+
+
+def _retry_text(delay_s: float | None, is_counted: bool) -> str:
+    if delay_s is None:
+        text = "retry later"
+    else:
+        text = f"retry in {delay_s:.10g} s"
+    if not is_counted:
+        text += " (attempt not counted)"
+    return text
