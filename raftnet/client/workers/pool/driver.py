@@ -1,4 +1,8 @@
-"""Driver: passes the workers' reports and the time to the core, and carries out its actions."""
+"""Driver: passes the workers' reports and the time to the core, and carries out its actions.
+
+An action is an Order for a worker process, or a Request for the cluster. In a turn, the driver asks
+the core for the actions that are due, and starts them. channel.py describes the reports.
+"""
 
 import asyncio
 import itertools
@@ -17,7 +21,7 @@ from raftnet.client.workers.core.actions import (
     Settle,
 )
 from raftnet.client.workers.core.core import PoolCore
-from raftnet.client.workers.core.jobs import FINISHED, Settings, Worker
+from raftnet.client.workers.core.jobs import FINISHED, Job, Settings, Worker
 from raftnet.client.workers.pool.advice import Advisor
 from raftnet.client.workers.pool.broker import Broker
 from raftnet.client.workers.pool.cluster import Cluster
@@ -27,22 +31,29 @@ from raftnet.client.workers.pool.tracebacks import Tracebacks
 
 
 class Driver:
-    """`on_end` is called at the end of a burst, or with an error that ends the pool."""
+    """Runs the core of one pool on the current event loop.
+
+    `on_end` is called with None at the end of a burst, or with an error that ends the pool."""
 
     def __init__(self, settings: Settings, cluster: Cluster, log: PoolLog, stores_tracebacks: bool,
                  on_end: Callable[[BaseException | None], None]) -> None:
         self.core = PoolCore(settings, cluster)
         self.advisor = Advisor(self.core, cluster)
-        self._log, self._on_end, self._stores_tracebacks = log, on_end, stores_tracebacks
+        self._log = log
+        self._on_end = on_end
+        self._stores_tracebacks = stores_tracebacks
         self._loop = asyncio.get_running_loop()
         self._broker = Broker(self.core, cluster, log, self._loop.time)
         self.publisher = self._broker.publisher
         self._tracebacks = Tracebacks(cluster, log)
         self._processes: dict[Worker, WorkerProcess] = {}
-        self._requests: dict[asyncio.Task[None] | None, Request] = {}       # in flight
+        # The requests in flight, by the asyncio task that sends each.
+        self._requests: dict[asyncio.Task[None] | None, Request] = {}
+        # Attempts that ended with their process. The next process reports them to the app.
         self._aborted: list[channel.Aborted] = []
-        self._timer: asyncio.TimerHandle | None = None
-        self._is_turn_due = self._is_closed = False
+        self._timer: asyncio.TimerHandle | None = None      # for the next turn
+        self._is_turn_due = False       # a report has already scheduled a turn
+        self._is_closed = False
 
     async def serve(self, process: WorkerProcess) -> WorkerDiedError:
         """Give jobs to a process until it ends, and return how it has ended."""
@@ -54,62 +65,101 @@ class Driver:
         died = await process.wait()
         jobs = list(process.worker.jobs.values())
         self.core.exited(process.worker, died, self._loop.time())
-        self._aborted += [
-            channel.Aborted(job.task, job.message.id, job.message.queue, job.message.deliveries,
-                            job.ending.reason) for job in jobs
-            if job.task and job.outcome is None and job.ending and job.ending.verb != "release"]
+        self._note_aborted(jobs)
         self.turn()
         del self._processes[process.worker]
         return died
 
+    def _note_aborted(self, jobs: list[Job]) -> None:
+        """Remember which tasks among the jobs of a dead process have lost an attempt."""
+        for job in jobs:
+            if not job.task or job.outcome is not None:
+                continue        # it is no task, or it has settled its message itself
+            if job.ending is not None and job.ending.verb != "release":
+                message = job.message
+                self._aborted.append(channel.Aborted(
+                    job.task, message.id, message.queue, message.deliveries, job.ending.reason))
+
     def on_report(self, process: WorkerProcess, report: Any) -> None:
-        core, worker, now = self.core, process.worker, self._loop.time()
-        if type(report) is not tuple:
-            if not self._note(process, report, now):
+        """Pass a worker's report to the core, and schedule a turn if the core may have to act.
+
+        Every job causes two plain tuples. For speed, they are handled here without helpers."""
+        core = self.core
+        worker = process.worker
+        now = self._loop.time()
+        if type(report) is tuple:
+            kind = report[0]
+            job = worker.jobs.get(report[1])
+            details = report[2:]
+            if job is None:
                 return
-        elif (job := worker.jobs.get(report[1])) is None:
+            if kind in (channel.SUCCEEDED, channel.EXITED):
+                job.is_child = False
+                result = None
+                if details:
+                    job.is_child, *result_fields = details
+                    if result_fields:
+                        result = JobResult(*result_fields)
+                core.finished(worker, job, now, result=result, has_exited=kind == channel.EXITED)
+            else:       # STARTED or STARTED_ASYNC; only a task has details
+                job.task, limit_s, *policy_fields = details or ("", core.settings.time_limit_s)
+                if policy_fields:
+                    job.policy = Policy(*policy_fields)
+                core.started(worker, job, kind == channel.STARTED_ASYNC, limit_s, now)
+                if job.stopped_for is None and not job.message.lost:
+                    # An ordinary start needs no turn, but it may bring the next deadline forward.
+                    if limit_s or policy_fields:
+                        self._set_timer(core.stopping.wake_at)
+                    return
+        elif not self._on_other_report(process, report, now):
             return
-        elif report[0] in (channel.SUCCEEDED, channel.EXITED):
-            job.is_child, *result = report[2:] or (False,)
-            core.finished(worker, job, now, result=JobResult(*result) if result else None,
-                          has_exited=report[0] == channel.EXITED)
-        else:
-            job.task, limit_s, *policy = report[2:] or ("", core.settings.time_limit_s)
-            if policy:
-                job.policy = Policy(*policy)
-            core.started(worker, job, report[0] == channel.STARTED_ASYNC, limit_s, now)
-            if job.stopped_for is None and not job.message.lost:
-                return self._set_timer(core.stopping.wake_at) if limit_s or policy else None
-        if not self._is_turn_due:       # later, so that jobs that finish together share a request
+
+        # The turn is deferred, so that jobs that finish together share a request.
+        if not self._is_turn_due:
             self._is_turn_due = True
             self._loop.call_soon(self.turn)
 
-    def _note(self, process: WorkerProcess, report: Any, now: float) -> bool:
-        """Handle a report with a class, and return whether the core may have to act."""
-        core, worker = self.core, process.worker
+    def _on_other_report(self, process: WorkerProcess, report: Any, now: float) -> bool:
+        """Handle a report that is no plain tuple, and return whether the core may have to act."""
+        core = self.core
+        worker = process.worker
         job = worker.jobs.get(report.delivery)
-        if isinstance(report, channel.Failed | channel.Finished) and job is not None:
-            if isinstance(report, channel.Failed):
-                core.finished(worker, job, now, report.ending, report.trace, cause=report.cause)
-                job.is_requested |= report.is_retry
-            else:       # the checkout was downgraded under this pool
-                core.finished(worker, job, now, report.ending, report.trace, report.result,
-                              cause=Cause.RAISED)
-                job.is_requested |= type(report) is channel.Retried
-            if job.trace and self._stores_tracebacks:
-                self._tracebacks.add(job)
-        elif isinstance(report, channel.Settled) and job is not None:
+        if isinstance(report, (channel.Failed, channel.Finished)):
+            if job is not None:
+                self._on_failure(worker, job, report, now)
+            return True
+        if isinstance(report, channel.Blocker):
+            core.stopping.probed(worker, job)
+            return True
+        if isinstance(report, channel.Settled) and job is not None:
             core.settled_itself(job, report.ending, report.outcome)
         elif isinstance(report, channel.Logged):
-            if core.settings.concurrency == 1:      # also from the threads of a job
-                job = next((each for each in worker.jobs.values() if each.started), None)
-            process.pause(self._log.forward(report, job))
-        elif isinstance(report, channel.Blocker):
-            core.stopping.probed(worker, job)
-        return isinstance(report, (channel.Failed, channel.Finished, channel.Blocker))
+            if core.settings.concurrency == 1:
+                # The record belongs to the only running job, whichever thread has logged it.
+                job = _running_job(worker)
+            pause_s = self._log.forward(report, job)
+            process.pause(pause_s)
+        return False
+
+    def _on_failure(self, worker: Worker, job: Job, report: channel.Failed | channel.Finished,
+                    now: float) -> None:
+        """End a job that has failed. A worker sends Finished only if the checkout was downgraded
+        while this pool was running."""
+        if isinstance(report, channel.Failed):
+            self.core.finished(worker, job, now, report.ending, report.trace, cause=report.cause)
+            is_retry = report.is_retry
+        else:
+            self.core.finished(worker, job, now, report.ending, report.trace, report.result,
+                               cause=Cause.RAISED)
+            is_retry = type(report) is channel.Retried
+        if is_retry:
+            job.is_requested = True
+        if job.trace and self._stores_tracebacks:
+            self._tracebacks.add(job)
 
     def turn(self, due: float = -math.inf) -> None:
-        """Carry out the core's actions. A timer passes its time, because it may run early."""
+        """Carry out the core's actions. A timer passes the time for which it was set as `due`,
+        because asyncio may call it slightly early."""
         self._is_turn_due = False
         if self._is_closed:
             return
@@ -118,16 +168,19 @@ class Driver:
             if isinstance(action, Order):
                 self._processes[action.worker].obey(action)
             else:
-                self._requests[self._loop.create_task(self._perform(action))] = action
+                task = self._loop.create_task(self._perform(action))
+                self._requests[task] = action
         self._set_timer(core.wake_at)
         if core.settings.burst and core.leasing.is_exhausted:
             self._on_end(None)
 
     def _set_timer(self, due: float) -> None:
-        if self._timer is None or due < self._timer.when():
-            if self._timer is not None:
-                self._timer.cancel()
-            self._timer = self._loop.call_at(due, self._on_timer, due)
+        """Make sure that there is a turn at `due`, or earlier."""
+        if self._timer is not None:
+            if self._timer.when() <= due:
+                return
+            self._timer.cancel()
+        self._timer = self._loop.call_at(due, self._on_timer, due)
 
     def _on_timer(self, due: float) -> None:
         self._timer = None
@@ -141,32 +194,41 @@ class Driver:
         del self._requests[asyncio.current_task()]
         self.turn()
 
-    def _tasks(self, wanted: Callable[[Request], bool]) -> list[asyncio.Task[None]]:
+    def _tasks_in_flight(self, *kinds: type) -> list[asyncio.Task[None]]:
+        """Return the asyncio tasks that are sending a request of one of these kinds."""
         return [task for task, request in self._requests.items()
-                if task and not task.done() and wanted(request)]
+                if task is not None and not task.done() and isinstance(request, kinds)]
 
     def shut_down(self, grace_s: float) -> None:
-        """Stop all jobs. The connection returns any messages that cancelled leases receive."""
-        for task in self._tasks(lambda request: isinstance(request, Lease)):
+        """Stop leasing, and stop all jobs within `grace_s`. If a cancelled lease still receives
+        messages, the connection gives them back."""
+        for task in self._tasks_in_flight(Lease):
             task.cancel()
         self.core.shut_down(self._loop.time() + grace_s)
         self.turn()
 
     async def finish(self) -> None:
         """Wait until the messages are settled. Call it when all processes have ended."""
-        while tasks := self._tasks(lambda request: isinstance(request, Lease | Settle | Requeue)):
+        while tasks := self._tasks_in_flight(Lease, Settle, Requeue):
             await asyncio.wait(tasks)
         await self._tracebacks.finish()
         await asyncio.gather(self._broker.sweeping.finish(), self.publisher.finish())
 
     def close(self) -> None:
-        """Give up the remaining requests, and log their jobs."""
+        """Give up the remaining requests, and log the jobs whose messages are not settled."""
         self._is_closed = True
         self._tracebacks.abandon()
         self._broker.sweeping.abandon()
         self.publisher.abandon()
-        for task in self._tasks(lambda _: True):
+        for task in self._tasks_in_flight(object):
             task.cancel()
         for job in itertools.chain(*self.core.jobs.by_state[FINISHED:]):
             if job.started is not None:
                 self._log.job(job, None)
+
+
+def _running_job(worker: Worker) -> Job | None:
+    for job in worker.jobs.values():
+        if job.started:
+            return job
+    return None

@@ -1,8 +1,8 @@
 """WorkerProcess: the pool's handle on one worker process.
 
-Rules: the process leads its own session, so Ctrl-C reaches only the pool. However it ends, its
-whole process group is killed before its jobs are reported, so that no helper of a job runs beside
-that job's retry.
+The process leads its own session, so Ctrl-C reaches only the pool. However the process ends, its
+whole process group is killed before its jobs are reported, so that no subprocess of a job runs
+beside that job's retry.
 """
 
 import asyncio
@@ -34,11 +34,12 @@ class WorkerKilledError(WorkerDiedError):
 
 
 class WorkerProcess(asyncio.BufferedProtocol):
-    """One worker process, which takes at most `jobs_max` jobs. `worker` is the core's record."""
+    """One worker process, which takes at most `jobs_max` jobs, and the asyncio protocol of its
+    socket. `on_report` is called with each of its reports except Loaded."""
 
     def __init__(self, startup: Startup, jobs_max: float,
                  on_report: Callable[["WorkerProcess", Any], None]) -> None:
-        self.worker = Worker(jobs_max)
+        self.worker = Worker(jobs_max)      # the core's record of this process
         self.pid = 0
         self.is_described = False           # its imports and setup have ended
         self._startup = startup
@@ -47,33 +48,26 @@ class WorkerProcess(asyncio.BufferedProtocol):
         self._socket: socket.socket
         self._popen: spawning.Spawned | None = None
         self._transport: Any = None
-        self._resuming: asyncio.TimerHandle | None = None
-        self._buffer = memoryview(bytearray(_READ_BYTES))
-        self._received = bytearray()
+        self._resuming: asyncio.TimerHandle | None = None       # ends a pause
+        self._buffer = memoryview(bytearray(_READ_BYTES))       # for each read of the socket
+        self._received = bytearray()        # the bytes that are not decoded yet
+        # The report that the process is ready, or None if its socket closes first.
         self._loaded: asyncio.Future[channel.Loaded | None] = self._loop.create_future()
-        self._closed = asyncio.Event()
-        self._exited = asyncio.Event()
+        self._closed = asyncio.Event()      # the socket is closed
+        self._exited = asyncio.Event()      # the process has ended, and its group was killed
 
-    # --- its life
+    # --- the process
 
     async def start(self, limit_s: float | None = None) -> None:
-        """Start the process, and wait until it has loaded the function. Raises MalformedError if
-        it cannot, and WorkerDiedError. After `limit_s`, it is killed."""
-        try:
-            ours, theirs = socket.socketpair()
-            with theirs, contextlib.ExitStack() as on_error:
-                on_error.enter_context(ours)
-                self._popen = spawning.spawn(theirs)
-                on_error.pop_all()
-        except OSError as error:
-            raise WorkerDiedError(f"cannot start a worker process ({error.strerror}): use fewer "
-                                  "processes, or raise the system's limit") from error
-        self.pid, self._socket = self._popen.pid, ours
-        threading.Thread(target=self._reap, args=(self._popen,), name="raftnet reaper",
-                         daemon=True).start()
-        await self._loop.create_connection(lambda: self, sock=ours)
+        """Start the process, and wait until it has loaded the function.
+
+        Raises MalformedError if it cannot load the function, and WorkerDiedError if it ends. If it
+        is still in its imports or setup after `limit_s`, it is killed."""
+        self._spawn()
+        await self._loop.create_connection(lambda: self, sock=self._socket)
         self.send(self._startup)
-        if not (await asyncio.wait([self._loaded], timeout=limit_s))[0] and not self.is_described:
+        done, _ = await asyncio.wait([self._loaded], timeout=limit_s)
+        if not done and not self.is_described:
             self.kill()
             await self.wait()
             raise WorkerKilledError(f"the worker process was not ready after {limit_s:g} s (the "
@@ -86,6 +80,22 @@ class WorkerProcess(asyncio.BufferedProtocol):
             await self.wait()
             raise MalformedError(loaded.error)
 
+    def _spawn(self) -> None:
+        """Create the socket and the process, and start the thread that waits for its end."""
+        try:
+            pool_socket, worker_socket = socket.socketpair()
+            with worker_socket, contextlib.ExitStack() as on_error:
+                on_error.enter_context(pool_socket)
+                self._popen = spawning.spawn(worker_socket)
+                on_error.pop_all()
+        except OSError as error:
+            raise WorkerDiedError(f"cannot start a worker process ({error.strerror}): use fewer "
+                                  "processes, or raise the system's limit") from error
+        self.pid = self._popen.pid
+        self._socket = pool_socket
+        threading.Thread(target=self._reap, args=(self._popen,), name="raftnet reaper",
+                         daemon=True).start()
+
     async def wait(self) -> WorkerDiedError:
         """Wait until the process has ended and its reports are read, and return how it ended."""
         assert self._popen is not None, "it was started"
@@ -97,15 +107,18 @@ class WorkerProcess(asyncio.BufferedProtocol):
         return _describe_exit(self._popen.returncode or 0)
 
     def obey(self, order: Order) -> None:
+        """Carry out an order of the core."""
         verb, _, job, cause = order
         if job is not None:
-            self.send(channel.fields_of(job.message) if cause is None
-                      else channel.Stop(job.message.delivery, cause))
+            if cause is None:       # "start"
+                self.send(channel.fields_of(job.message))
+            else:                   # "stop"
+                self.send(channel.Stop(job.message.delivery, cause))
         elif verb == "probe":
             self.send(channel.PROBE)
         elif verb == "kill":
             self.kill()
-        elif not self._closed.is_set():
+        elif not self._closed.is_set():     # "retire": the process exits at the end of its input
             with contextlib.suppress(OSError):
                 self._transport.write_eof()
             self._loop.call_later(_EXIT_S, self.kill)
@@ -116,8 +129,9 @@ class WorkerProcess(asyncio.BufferedProtocol):
             spawning.kill_group(self._popen)
 
     def _reap(self, popen: spawning.Spawned) -> None:
+        """Wait for the end of the process. This runs in a separate thread."""
         spawning.supervise(popen)
-        with contextlib.suppress(RuntimeError):     # the pool has ended
+        with contextlib.suppress(RuntimeError):     # the event loop is already closed
             self._loop.call_soon_threadsafe(self._on_exit)
 
     def _on_exit(self) -> None:
@@ -125,8 +139,13 @@ class WorkerProcess(asyncio.BufferedProtocol):
         self._exited.set()
         if self._transport is not None:
             self._transport.resume_reading()
-        # Its last reports can still be read. A descendant outside the group may hold the socket.
-        self._loop.call_later(_EXIT_S, lambda: self._transport and self._transport.abort())
+        # The socket stays open briefly for the last reports. It may never close by itself, because
+        # a descendant outside the process group may hold the other end.
+        self._loop.call_later(_EXIT_S, self._abort_socket)
+
+    def _abort_socket(self) -> None:
+        if self._transport is not None:
+            self._transport.abort()
 
     # --- the socket
 
@@ -136,14 +155,17 @@ class WorkerProcess(asyncio.BufferedProtocol):
     def connection_lost(self, _: Exception | None) -> None:
         self.worker.jobs_left = 0
         self._closed.set()
-        with contextlib.suppress(OSError):      # after a failed write, asyncio reads no more
+        # After a failed write, asyncio stops reading, although reports may be left in the socket.
+        with contextlib.suppress(OSError):
             while count := self._socket.recv_into(self._buffer):
                 self.buffer_updated(count)
         if not self._loaded.done():
             self._loaded.set_result(None)
 
     def get_buffer(self, _: int) -> memoryview:
-        return self._buffer     # else asyncio allocates 256 KiB for each read: three system calls
+        # Reusing one buffer is an optimisation. Otherwise asyncio allocates 256 KiB for each read,
+        # which costs three system calls.
+        return self._buffer
 
     def buffer_updated(self, count: int) -> None:
         self._received += self._buffer[:count]
@@ -154,21 +176,24 @@ class WorkerProcess(asyncio.BufferedProtocol):
                 self._on_report(self, report)
 
     def send(self, value: object) -> None:
+        """Send a value. If the process has died, the value is lost and it gets no more jobs."""
         if not self._transport.is_closing():
             self._transport.write(channel.encode(value))
-        if self._transport.is_closing():        # the process has died
+        if self._transport.is_closing():        # perhaps because this write has failed
             self.worker.jobs_left = 0
 
     def pause(self, seconds: float) -> None:
-        """Read no reports for so long. This replaces an earlier pause."""
-        if seconds > 0 and not (self._closed.is_set() or self._exited.is_set()):
-            self._transport.pause_reading()
-            if self._resuming is not None:
-                self._resuming.cancel()
-            self._resuming = self._loop.call_later(seconds, self._transport.resume_reading)
+        """Read no reports for this many seconds. This replaces an earlier pause."""
+        if seconds <= 0 or self._closed.is_set() or self._exited.is_set():
+            return
+        self._transport.pause_reading()
+        if self._resuming is not None:
+            self._resuming.cancel()
+        self._resuming = self._loop.call_later(seconds, self._transport.resume_reading)
 
 
 def _describe_exit(status: int) -> WorkerDiedError:
+    """Return the error for an exit status. A negative status is the number of a signal."""
     if status >= 0:
         return WorkerDiedError(f"{CRASH}exited with status {status}")
     name = f"signal {-status}"

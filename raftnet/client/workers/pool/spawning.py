@@ -16,6 +16,8 @@ from multiprocessing.spawn import get_executable
 
 from raftnet.client.workers.sessions import session_members
 
+# The program of a new interpreter. It reads the pool's sys.path from its stdin, and on Windows
+# first its socket.
 _IMPORT = "from raftnet.client.workers import worker; "
 _FROM_STDIN = ("import pickle, sys; sys.path[:] = pickle.load(sys.stdin.buffer); "
                f"{_IMPORT}worker.main()")
@@ -29,9 +31,10 @@ class _FrozenWorker:
 
     stdin = None
 
-    def __init__(self, theirs: socket.socket) -> None:
+    def __init__(self, worker_socket: socket.socket) -> None:
+        program = f"{_IMPORT}worker.main_if_frozen(theirs)"
         process = multiprocessing.get_context("spawn").Process(
-            target=exec, args=(f"{_IMPORT}worker.main_if_frozen(theirs)", {"theirs": theirs}))
+            target=exec, args=(program, {"theirs": worker_socket}))
         process.start()
         self.pid = process.pid or 0
         self.returncode: int | None = None
@@ -46,36 +49,41 @@ class _FrozenWorker:
 Spawned = subprocess.Popen[bytes] | _FrozenWorker
 
 
-def spawn(theirs: socket.socket) -> Spawned:
-    """Start a process that gets the socket, and this interpreter's options such as -O. It waits
-    for `supervise`."""
+def spawn(worker_socket: socket.socket) -> Spawned:
+    """Start a process that gets the socket, and this interpreter's options such as -O. A new
+    interpreter waits until `supervise` has sent it sys.path."""
     if getattr(sys, "frozen", False):
-        return _FrozenWorker(theirs)
+        return _FrozenWorker(worker_socket)
     flags = subprocess._args_from_interpreter_flags()   # type: ignore[attr-defined]
     if sys.platform == "win32":
-        return _spawn_on_windows(theirs, flags)
-    command = [get_executable(), *flags, "-P", "-c", _FROM_STDIN, str(theirs.fileno())]
+        return _spawn_on_windows(worker_socket, flags)
     # With a resource tracker of its own, a worker would delete the program's shared memory at exit.
     tracker = sys.modules.get("multiprocessing.resource_tracker")
-    shared = [tracker.getfd()] if tracker else []
-    return subprocess.Popen([*command, *map(str, shared)], stdin=subprocess.PIPE,
-                            pass_fds=[theirs.fileno(), *shared], start_new_session=True)
+    descriptors = [worker_socket.fileno()]
+    if tracker:
+        descriptors.append(tracker.getfd())
+    command = [get_executable(), *flags, "-P", "-c", _FROM_STDIN, *map(str, descriptors)]
+    return subprocess.Popen(command, stdin=subprocess.PIPE, pass_fds=descriptors,
+                            start_new_session=True)
 
 
 if sys.platform == "win32":
-    def _spawn_on_windows(theirs: socket.socket, flags: list[str]) -> Spawned:
+    def _spawn_on_windows(worker_socket: socket.socket, flags: list[str]) -> Spawned:
         """Share the socket with the new process, because an inherited one does not always work.
         That needs the interpreter's own pid, so the launcher of a virtual environment is bypassed,
         as multiprocessing does."""
-        python, environment = get_executable(), None
-        if python == sys.executable != sys._base_executable:
-            python, environment = sys._base_executable, os.environ | {"__PYVENV_LAUNCHER__": python}
+        python = get_executable()
+        environment = None
+        is_in_virtual_environment = sys.executable != sys._base_executable
+        if python == sys.executable and is_in_virtual_environment:
+            environment = os.environ | {"__PYVENV_LAUNCHER__": python}
+            python = sys._base_executable
         process = subprocess.Popen(
             [python, *flags, "-P", "-c", _SOCKET_FROM_STDIN + _FROM_STDIN], env=environment,
             stdin=subprocess.PIPE, creationflags=subprocess.CREATE_NEW_PROCESS_GROUP)
         assert process.stdin is not None
         try:
-            pickle.dump(theirs.share(process.pid), process.stdin)
+            pickle.dump(worker_socket.share(process.pid), process.stdin)
         except OSError:
             with process:
                 process.kill()
@@ -84,27 +92,36 @@ if sys.platform == "win32":
 
 
 def supervise(process: Spawned) -> None:
-    """Let the process run, wait for its end, and kill its surviving descendants. Its pid is
-    not reused while its session has members. Its stdin stays open as the pool's sign of life."""
-    with contextlib.suppress(OSError), process.stdin or contextlib.nullcontext() as stdin:
+    """Let the process run, wait for its end, and kill its surviving descendants.
+
+    The process's stdin stays open all that time, which tells the process that its pool is alive."""
+    stdin = process.stdin
+    with contextlib.suppress(OSError), stdin or contextlib.nullcontext():
         if stdin is not None:
             with contextlib.suppress(OSError):
                 stdin.write(pickle.dumps([str(folder) for folder in sys.path]))
                 stdin.flush()
         process.wait()
         kill_group(process)
-        killed: set[int] = set()
-        while found := session_members(process.pid) - killed:   # `timeout` has its own group
-            killed |= found
-            for pid in found:
-                with contextlib.suppress(OSError):
-                    os.kill(pid, signal.SIGKILL)
+        _kill_session(process.pid)
+
+
+def _kill_session(leader_pid: int) -> None:
+    """Kill the members of a session, which may have their own process group, as the command
+    `timeout` does. The dead leader's pid is not reused while its session has members."""
+    killed: set[int] = set()
+    while survivors := session_members(leader_pid) - killed:
+        killed |= survivors
+        for pid in survivors:
+            with contextlib.suppress(OSError):
+                os.kill(pid, signal.SIGKILL)
 
 
 def kill_group(process: Spawned) -> None:
     """Kill the process and all members of its group."""
     try:
         os.killpg(process.pid, signal.SIGKILL)
-    except (AttributeError, OSError):       # Windows; nobody is left; or it has no group yet
+    except (AttributeError, OSError):
+        # Windows has no killpg. Elsewhere, the group is empty or does not exist yet.
         with contextlib.suppress(OSError):
             process.kill()
