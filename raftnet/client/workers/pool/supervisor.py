@@ -1,4 +1,11 @@
-"""Supervisor: connects a pool, keeps its processes running, and shuts it down in order."""
+"""Supervisor: connects a pool, keeps its processes running, and shuts it down in order.
+
+A pool starts one worker process first, so that a problem with the function is reported only once.
+That process describes its app, which may choose the pool's queues and cluster, and deploys the app.
+The other processes start when the first one is ready.
+
+Each of the pool's processes has a keeper: an asyncio task that replaces the process when it ends.
+"""
 
 import asyncio
 import contextlib
@@ -29,19 +36,19 @@ from raftnet.client.workers.pool.process import (
 )
 from raftnet.errors import ErrorCode, MalformedError, RaftnetError, RefusedError
 
-_ABOUT_THE_POOL = {channel.Imported, channel.Usage, Described, Deployed}       # reports
-_TICK_S = 1.0
-_STARTS_MAX = 5             # attempts, if a new pool's process is killed each time
-SLOW_START_S = 20.0         # then a process that is still starting is reported
-_SLOW_AGAIN_S = 180.0
-_ALIVE_S = 10.0             # an idle process that ends earlier has died at its start
+_SUPERVISOR_REPORTS = {channel.Imported, channel.Usage, Described, Deployed}
+_REAP_S = 1.0               # how often orphans are reaped
+_STARTS_MAX = 5             # the attempts to start a new pool's process, if it is killed each time
+SLOW_START_S = 20.0         # a process that is still starting after this time is reported
+_SLOW_AGAIN_S = 180.0       # the time between further reports
+_ALIVE_S = 10.0             # a process that ends earlier, without a job, has died at its start
 FAILING_S = 300.0           # the pool ends if all processes have died at their start for so long
 
 
 @dataclasses.dataclass
 class Options(Settings):
-    """The checked arguments of a pool. Functions are packed by functions.py. Without `queues`, it
-    serves those of the app, or else the default queue."""
+    """The checked arguments of a pool. Functions are packed by functions.py. If `queues` is empty,
+    the pool serves the queues of its app, or else the default queue."""
 
     function: str | bytes
     setup: str | bytes | None
@@ -51,14 +58,10 @@ class Options(Settings):
     tracebacks: bool
 
 
-def _unknown_queue(queue: str, known: list[str]) -> str:
-    like = [each for each in known if each.endswith(f"/{queue}")] or get_close_matches(queue, known)
-    advice = f"did you mean {like[0]!r}? If not," if like else "check the name, or"
-    return f"the app has no queue {queue!r}: {advice} declare it with app.configure({queue!r})"
-
-
 class Supervisor:
-    """One run of a pool. Create it inside its event loop."""
+    """One run of a pool. Create it inside its event loop.
+
+    If `sources` is not None, it receives the version of each source file that a worker imports."""
 
     def __init__(self, options: Options, program: Program, cluster: Cluster, log: PoolLog,
                  sources: dict[str, object] | None) -> None:
@@ -66,25 +69,31 @@ class Supervisor:
         self._options = options
         self._program = program
         self._log = log
-        self._use(cluster, [])      # until the first process has described its app
-        self._is_serving = self._is_deployed = False
+        # This driver is replaced when the first process has described its app.
+        self._create_driver(cluster, app_queues=[])
+        self._is_serving = False        # the cluster and the queues are final
+        self._is_deployed = False
         self._processes: list[WorkerProcess] = []
+        self._connecting: asyncio.Task[None]
         self._advising: asyncio.Task[None] | None = None
         self._orphans = Orphans()
-        self._tasks: set[asyncio.Task[None]] = set()
-        self._started = 0           # processes of the initial set that are ready
-        self._failing: dict[object, float] = {}     # by task: since when its processes die at once
-        self._settle_until = 0.0    # a shutdown waits so long for replies, whatever its grace time
+        self._tasks: set[asyncio.Task[None]] = set()        # the keepers, and `_connecting`
+        self._ready_count = 0           # the keepers whose first process is ready
+        # By keeper: the time since which all of its processes have died at their start.
+        self._failing_since: dict[object, float] = {}
+        # A shutdown waits for the cluster's replies until this time, whatever its grace time.
+        self._settle_until = 0.0
         self._stopping = asyncio.Event()
         self._hurried = asyncio.Event()
-        self._error: BaseException | None = None        # the first that ended a task
+        self._error: BaseException | None = None        # the first error that ends the pool
 
-    def _use(self, cluster: Cluster, app_queues: list[str]) -> None:
+    def _create_driver(self, cluster: Cluster, app_queues: list[str]) -> None:
+        """Set the pool's cluster and queues, and create a driver for them."""
         options = self._options
         self._cluster = cluster
         self._queues = options.queues or app_queues or ["default"]
-        self._driver = Driver(dataclasses.replace(options, queues=self._queues), cluster, self._log,
-                              options.tracebacks, self._end)
+        settings = dataclasses.replace(options, queues=self._queues)
+        self._driver = Driver(settings, cluster, self._log, options.tracebacks, on_end=self._end)
 
     def stop(self, hurry: bool = False) -> None:
         """Start no more jobs. With `hurry`, do not wait for the running ones either."""
@@ -95,35 +104,43 @@ class Supervisor:
             self._hurried.set()
 
     def _end(self, error: BaseException | None) -> None:
+        """Stop the pool. `run` raises the first error that was passed here."""
         self._error = self._error or error
         self.stop()
 
     async def run(self) -> None:
         """Run until `stop`, or the end of a burst. Raises the error that ended the pool."""
-        self._connecting = self._spawn(self._connect())
-        ticking = asyncio.create_task(self._tick())
+        self._connecting = self._start_task(self._connect())
+        reaping = asyncio.create_task(self._keep_reaping_orphans())
         await self._stopping.wait()
         self._connecting.cancel()
         if self._advising is not None:
             self._advising.cancel()
         await self._shut_down()
-        ticking.cancel()
+        reaping.cancel()
         if self._error is not None:
             raise self._error
         self._log.tell(f"stopped; jobs completed: {self._driver.core.completed}")
 
-    def _spawn(self, work: Coroutine[Any, Any, None]) -> "asyncio.Task[None]":
+    def _start_task(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        """Start an asyncio task that the shutdown waits for. Its exception ends the pool."""
         task = asyncio.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._on_task_done)
         return task
 
-    def _on_task_done(self, task: "asyncio.Task[None]") -> None:
+    def _on_task_done(self, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
-        if not task.cancelled() and (error := task.exception()) is not None:
+        if task.cancelled():
+            return
+        error = task.exception()
+        if error is not None:
             self._end(error)
 
+    # --- starting
+
     async def _connect(self) -> None:
+        """Check the connection, unless an app may choose the cluster. Then start one process."""
         for queue in self._options.queues:
             if "," in queue:
                 self._log.warn(f"{queue!r} is the name of one queue: to serve several, repeat -q, "
@@ -134,47 +151,57 @@ class Supervisor:
         except RefusedError as error:       # a token may have rights only for the app's queues
             if self._options.queues or error.code != ErrorCode.FORBIDDEN:
                 raise
-        self._spawn(self._keep_process(True))       # one first, so that a problem is reported once
+        self._start_task(self._keep_process(is_first=True))
 
     def _on_report(self, process: WorkerProcess, report: Any) -> None:
-        if type(report) not in _ABOUT_THE_POOL:
+        """Handle a report about the whole pool, and pass any other report to the driver."""
+        if type(report) not in _SUPERVISOR_REPORTS:
             self._driver.on_report(process, report)
         elif isinstance(report, channel.Imported) and self._sources is not None:
-            self._sources.setdefault(*report)
+            self._sources.setdefault(report.path, report.version)
         elif isinstance(report, channel.Usage):
             self._driver.advisor.note(report)
         elif isinstance(report, Deployed):
             self._is_deployed = True
             if report.error:
                 self._end(RaftnetError(report.error))
-        elif not self._stopping.is_set():
+        elif not self._stopping.is_set():       # the report is Described
             process.is_described = True
-            self._connecting.cancel()       # for an earlier process, which was killed
-            self._connecting = self._spawn(self._serve(process, report))
+            self._connecting.cancel()       # it may be running for an earlier, killed process
+            self._connecting = self._start_task(self._answer_described(process, report))
 
-    async def _serve(self, process: WorkerProcess, app: Described) -> None:
-        """Choose the cluster and the queues, and let the first process continue."""
-        if not (self._is_serving or self._stopping.is_set()):
-            client_for = self._options.client_for
-            self._use(Cluster(client_for(app.endpoint), self._log) if client_for and app.endpoint
-                      else self._cluster, app.queues)
-            if client_for or not self._options.queues:
-                await self._cluster.connect(queue_name(self._queues[0]))
-            self._is_serving = True
-            if app.queues or self._options.tracebacks:
-                self._driver.publisher.start(has_app=bool(app.queues))
-            self._advising = asyncio.create_task(self._advise())
-            for queue in self._options.queues if app.queues else ():
-                if queue not in app.queues:
-                    self._log.warn(_unknown_queue(queue, app.queues))
+    async def _answer_described(self, process: WorkerProcess, app: Described) -> None:
+        """Send the first process the Endpoint that it is waiting for."""
+        if not self._is_serving and not self._stopping.is_set():
+            await self._begin_serving(app)
         process.send(self._cluster.endpoint)
+
+    async def _begin_serving(self, app: Described) -> None:
+        """Choose the cluster and the queues, connect, and start the figures and the advisor."""
+        options = self._options
+        cluster = self._cluster
+        if options.client_for and app.endpoint:
+            cluster = Cluster(options.client_for(app.endpoint), self._log)
+        self._create_driver(cluster, app.queues)
+        if options.client_for or not options.queues:    # `_connect` could not check this queue
+            await self._cluster.connect(queue_name(self._queues[0]))
+        self._is_serving = True
+
+        has_app = bool(app.queues)
+        if has_app or options.tracebacks:
+            self._driver.publisher.start(has_app)
+        self._advising = asyncio.create_task(self._advise())
+        if has_app:
+            for queue in options.queues:
+                if queue not in app.queues:
+                    self._log.warn(_unknown_queue_warning(queue, app.queues))
 
     async def _advise(self) -> None:
         self._log.warn(await self._driver.advisor.wait())
 
-    async def _tick(self) -> None:
+    async def _keep_reaping_orphans(self) -> None:
         while True:
-            await asyncio.sleep(_TICK_S)
+            await asyncio.sleep(_REAP_S)
             self._reap_orphans()
 
     def _reap_orphans(self) -> None:
@@ -183,49 +210,64 @@ class Supervisor:
     # --- processes
 
     async def _keep_process(self, is_first: bool = False) -> None:
-        """Run one process after another, until the pool stops."""
+        """Run one process after another, until the pool stops. This is a keeper.
+
+        A process that has taken a job is replaced at once. Otherwise the keeper pauses first, and
+        the pause grows each time."""
         process = await self._start_initial(is_first)
         if process is None:
             return
-        self._note_started()
+        self._note_ready()
         pause_s = PAUSE_S_MIN
         while True:
+            died = None
             if process is not None:
-                ready_at = clock()
-                died = await self._driver.serve(process)
-                self._settle_until = clock() + END_S
-                self._processes.remove(process)
-                if process.worker.jobs_taken or clock() > ready_at + _ALIVE_S:
-                    self._failing.pop(asyncio.current_task(), None)
+                died = await self._serve(process)
             if self._stopping.is_set():
                 return
             if process is not None and process.worker.jobs_taken:
                 pause_s = PAUSE_S_MIN
             else:
-                if process is not None:
-                    self._note_failure(died)
+                if died is not None:
+                    self._note_failed_start(died)
                     self._log.warn(f"{died} before its first job; restarting it")
                 with contextlib.suppress(TimeoutError):
                     await asyncio.wait_for(self._stopping.wait(), pause_s)
                 pause_s = min(2 * pause_s, PAUSE_S_MAX)
-            try:
-                process = await self._start(is_first)
-            except (WorkerDiedError, MalformedError) as error:
-                self._note_failure(error)
-                self._log.warn(f"cannot restart a worker process: {error}; retrying")
-                process = None
+            process = await self._restart(is_first)
 
-    def _note_failure(self, error: Exception) -> None:
-        """Note that this task's process died at its start. Raises if all have done so for long."""
-        self._failing.setdefault(asyncio.current_task(), clock())
-        if (len(self._failing) == self._options.processes
-                and clock() >= max(self._failing.values()) + FAILING_S
-                and not self._driver.core.workers):
+    async def _serve(self, process: WorkerProcess) -> WorkerDiedError:
+        """Give jobs to a process until it ends, and return how it has ended."""
+        ready_at = clock()
+        died = await self._driver.serve(process)
+        self._settle_until = clock() + END_S
+        self._processes.remove(process)
+        if process.worker.jobs_taken or clock() > ready_at + _ALIVE_S:
+            self._failing_since.pop(asyncio.current_task(), None)
+        return died
+
+    async def _restart(self, is_first: bool) -> WorkerProcess | None:
+        """Return a new process that is ready, or None if it has failed or the pool stops."""
+        try:
+            return await self._start(is_first)
+        except (WorkerDiedError, MalformedError) as error:
+            self._note_failed_start(error)
+            self._log.warn(f"cannot restart a worker process: {error}; retrying")
+            return None
+
+    def _note_failed_start(self, error: Exception) -> None:
+        """Note that the current keeper's process has died at its start. Raises WorkerDiedError if
+        the processes of all keepers have done so for FAILING_S."""
+        self._failing_since.setdefault(asyncio.current_task(), clock())
+        if len(self._failing_since) != self._options.processes:
+            return
+        all_failing_since = max(self._failing_since.values())
+        if clock() >= all_failing_since + FAILING_S and not self._driver.core.workers:
             raise WorkerDiedError(f"no worker process has been able to start for {FAILING_S:g} s, "
                                   f"so the pool ends: {error}")
 
     async def _start_initial(self, is_first: bool) -> WorkerProcess | None:
-        """Start a process, retrying if it is killed. Any other failure ends the pool."""
+        """Start a keeper's first process, and retry if it is killed. Other errors end the pool."""
         for _ in range(_STARTS_MAX - 1):
             try:
                 return await self._start(is_first)
@@ -233,28 +275,24 @@ class Supervisor:
                 self._log.warn(f"{error}; retrying")
         return await self._start(is_first)
 
-    def _note_started(self) -> None:
-        self._started += 1
-        options = self._options
-        if self._started == 1:
-            for _ in range(options.processes - 1):
-                self._spawn(self._keep_process())
-        if self._started == options.processes and not self._stopping.is_set():
-            noun = "worker" if self._started == 1 else "workers"
-            self._log.tell(f"started {self._started} {noun} on {', '.join(self._queues)}")
+    def _note_ready(self) -> None:
+        """Count a keeper whose first process is ready. The first keeper starts the others."""
+        self._ready_count += 1
+        processes = self._options.processes
+        if self._ready_count == 1:
+            for _ in range(processes - 1):
+                self._start_task(self._keep_process())
+        if self._ready_count == processes and not self._stopping.is_set():
+            noun = "worker" if processes == 1 else "workers"
+            self._log.tell(f"started {self._ready_count} {noun} on {', '.join(self._queues)}")
 
     async def _start(self, is_first: bool) -> WorkerProcess | None:
-        """Return a process that is ready, or None if the pool stops first. The replacement of the
-        first process deploys the app only if that is still to be done."""
+        """Return a process that is ready, or None if the pool stops first."""
         if self._stopping.is_set():
             return None
-        options, cluster = self._options, self._cluster
-        endpoint = cluster.endpoint if self._is_serving or not options.client_for else None
-        process = WorkerProcess(
-            Startup(options.function, options.setup, options.concurrency, options.time_limit_s,
-                    self._program, endpoint, cluster.timeout_s, forwarding.levels(),
-                    is_first and not self._is_deployed, self._sources is not None, channel.VERSION),
-            options.max_jobs or math.inf, self._on_report)
+        options = self._options
+        process = WorkerProcess(self._startup(is_first), options.max_jobs or math.inf,
+                                self._on_report)
         self._processes.append(process)
         watching = asyncio.create_task(self._report_slow_start(process))
         try:
@@ -266,8 +304,28 @@ class Supervisor:
             raise
         finally:
             watching.cancel()
-        self._reap_orphans()        # notes its group
+        self._reap_orphans()        # so that Orphans learns the new process group
         return process
+
+    def _startup(self, is_first: bool) -> Startup:
+        """Return the settings for a new process. A replacement of the first process deploys the
+        app only if that is still to be done."""
+        options = self._options
+        endpoint = None     # while the app may still choose the cluster
+        if self._is_serving or not options.client_for:
+            endpoint = self._cluster.endpoint
+        return Startup(
+            function=options.function,
+            setup=options.setup,
+            concurrency=options.concurrency,
+            time_limit_s=options.time_limit_s,
+            program=self._program,
+            endpoint=endpoint,
+            timeout_s=self._cluster.timeout_s,
+            log_levels=forwarding.levels(),
+            is_first=is_first and not self._is_deployed,
+            reports_imports=self._sources is not None,
+            sent_version=channel.VERSION)
 
     async def _report_slow_start(self, process: WorkerProcess) -> None:
         began = clock()
@@ -280,35 +338,55 @@ class Supervisor:
     # --- shutting down
 
     async def _shut_down(self) -> None:
+        """Wait for the running jobs, kill the remaining processes, and wait briefly until the
+        messages are settled. The leases of any other messages are left to expire."""
         core = self._driver.core
-        if self._error is None and not (self._options.burst and core.leasing.is_exhausted):
+        has_burst_ended = self._options.burst and core.leasing.is_exhausted
+        if self._error is None and not has_burst_ended:
             self._log.tell(f"stopping; running jobs have {self._options.grace_s:g} s to finish")
         for process in self._processes:
             if process.worker not in core.workers:      # it is still starting
                 process.kill()
         self._settle_until = clock() + END_S
-        finishing, hurried = map(asyncio.create_task, (self._finish(), self._hurried.wait()))
+        finishing = asyncio.create_task(self._finish())
+        hurried = asyncio.create_task(self._hurried.wait())
         await asyncio.wait([finishing, hurried], timeout=self._options.grace_s,
                            return_when=asyncio.FIRST_COMPLETED)
-        for worker in core.workers:     # also one without jobs that is slow to exit
+
+        for worker in core.workers:     # including a worker without jobs that is slow to exit
             core.stopping.kill(worker, Cause.SHUTDOWN)
         self._driver.turn()
-        left_s = END_S if self._processes else self._settle_until - clock()
-        await asyncio.wait([finishing], timeout=left_s)     # then the leases expire
-        left = [finishing, hurried, *self._tasks]
-        for task in left:
+        if self._processes:
+            settle_s = END_S
+        else:
+            settle_s = self._settle_until - clock()
+        await asyncio.wait([finishing], timeout=settle_s)
+
+        remaining = [finishing, hurried, *self._tasks]
+        for task in remaining:
             task.cancel()
-        await asyncio.wait(left)
+        await asyncio.wait(remaining)
 
     async def _finish(self) -> None:
-        """Wait until all processes have ended and all messages are settled."""
+        """Wait until all processes have ended and all messages are settled. Then close."""
         try:
             while self._tasks:
                 await asyncio.wait(self._tasks)
             await self._driver.finish()
         except asyncio.CancelledError:
             self._driver.close()
-            await self._cluster.close(0.0)
+            await self._cluster.close(limit_s=0.0)
             raise
         self._driver.close()
         await self._cluster.close()
+
+
+def _unknown_queue_warning(queue: str, app_queues: list[str]) -> str:
+    similar = [name for name in app_queues if name.endswith(f"/{queue}")]
+    if not similar:
+        similar = get_close_matches(queue, app_queues)
+    if similar:
+        advice = f"did you mean {similar[0]!r}? If not,"
+    else:
+        advice = "check the name, or"
+    return f"the app has no queue {queue!r}: {advice} declare it with app.configure({queue!r})"
