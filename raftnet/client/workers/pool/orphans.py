@@ -1,8 +1,8 @@
 """Reaps orphaned processes. Process 1 of a container inherits them, and must wait for each one, or
 zombies fill the process table.
 
-Rules: the code that started a process may want its exit status. So a worker's descendants are
-reaped at once, and any other process only after nobody has waited for it for a while.
+The code that started a process may want its exit status. So only a worker's descendants are reaped
+at once. Any other zombie is reaped after nobody has waited for it for a while.
 """
 
 import os
@@ -10,7 +10,8 @@ from collections.abc import Collection
 
 from raftnet.client.core.clocks import clock
 
-_PATIENCE_S = 10.0
+_PATIENCE_S = 10.0      # how long other code gets to wait for its own child
+# Find a zombie without blocking, and without reaping it. Not every system has these flags.
 _PEEK_FLAGS = getattr(os, "WEXITED", 0) | getattr(os, "WNOHANG", 0) | getattr(os, "WNOWAIT", 0)
 
 
@@ -20,8 +21,8 @@ class Orphans:
     def __init__(self) -> None:
         self._is_init = os.getpid() == 1 and hasattr(os, "waitid")
         self._groups: set[int] = set()      # the process groups of all workers so far
-        self._seen = 0                      # a zombie that others may wait for, and since when
-        self._since = 0.0
+        self._seen_pid = 0                  # a zombie that other code may still wait for
+        self._seen_since = 0.0
 
     def reap(self, workers: Collection[int]) -> None:
         """Reap dead orphans. `workers` are the pids that the pool itself waits for."""
@@ -29,16 +30,19 @@ class Orphans:
             return
         self._groups |= set(workers)
         try:
-            while (dead := os.waitid(os.P_ALL, 0, _PEEK_FLAGS)) is not None:
-                if dead.si_pid in workers or not self._is_orphan(dead.si_pid):
+            while (zombie := os.waitid(os.P_ALL, 0, _PEEK_FLAGS)) is not None:
+                if zombie.si_pid in workers or not self._is_orphan(zombie.si_pid):
                     return
-                os.waitpid(dead.si_pid, os.WNOHANG)
+                os.waitpid(zombie.si_pid, os.WNOHANG)
         except ChildProcessError:           # there is no child, or it was reaped meanwhile
             return
 
     def _is_orphan(self, pid: int) -> bool:
-        if os.getpgid(pid) in self._groups - {pid}:
+        """Return whether a zombie is a worker's descendant, or has been left alone for long."""
+        group = os.getpgid(pid)
+        if group in self._groups and group != pid:      # a worker itself leads its group
             return True
-        if pid != self._seen:
-            self._seen, self._since = pid, clock()
-        return clock() - self._since > _PATIENCE_S
+        if pid != self._seen_pid:
+            self._seen_pid = pid
+            self._seen_since = clock()
+        return clock() - self._seen_since > _PATIENCE_S

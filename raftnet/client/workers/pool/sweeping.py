@@ -14,16 +14,17 @@ from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.workers.pool.cluster import Cluster
 from raftnet.errors import RaftnetError
 
-INTERVAL_S = 0.5
+INTERVAL_S = 0.5            # how long ids are collected before a sweep
 LAST_SWEEP_S = 2.0          # how long a pool that has settled all messages waits for its sweeps
 
 
 class Sweeping:
-    """Each queue has its own asyncio task, so that a shard that is down delays no other."""
+    """The sweeps of one pool. Each queue has its own asyncio task, so that a shard that is down
+    does not delay the queues of other shards."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
-        self._ids: dict[str, list[int]] = {}
+        self._ids: dict[str, list[int]] = {}        # by queue: the jobs for its next sweep
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._finishing = asyncio.Event()
 
@@ -46,11 +47,13 @@ class Sweeping:
             task.cancel()
 
     async def _sweep(self, queue: str) -> None:
+        """Sweep a queue at intervals, until no job of it is left to check."""
         while queue in self._ids:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(INTERVAL_S):
                     await self._finishing.wait()
+            ids = self._ids.pop(queue)
             with contextlib.suppress(RaftnetError):
-                await self._cluster.try_once(functools.partial(
-                    remove_leftovers, queue=queue, ids=self._ids.pop(queue)))
+                await self._cluster.try_once(
+                    functools.partial(remove_leftovers, queue=queue, ids=ids))
         del self._tasks[queue]

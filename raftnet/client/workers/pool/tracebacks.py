@@ -1,7 +1,8 @@
 """Tracebacks: stores one traceback for each queue and failure (values/tracebacks.py).
 
-Rules: no job waits for a write, and a write that fails is not retried. Each write is a request of
-its own, which leaves before the job's message is settled. So it is usually done when the pool ends.
+A failure is an exception type together with the place where it was raised. No job waits for a
+write, and a failed write is not retried. Each write is a separate request, which is sent before the
+job's message is settled, so it is usually complete when the pool ends.
 """
 
 import asyncio
@@ -17,9 +18,9 @@ from raftnet.client.workers.pool.log import PoolLog
 from raftnet.errors import RaftnetError
 from raftnet.wire.kvcommands import NO_CONDITION
 
-KEPT_S = 14 * 86_400
-REFRESH_S = 60.0
-KEYS_MAX = 100              # of one queue
+KEPT_S = 14 * 86_400        # the time to live of a stored traceback
+REFRESH_S = 60.0            # the same key is written at most this often
+KEYS_MAX = 100              # a pool stores at most this many tracebacks for each queue
 LAST_WRITES_S = 1.0         # how long a pool that has settled all messages waits for its writes
 
 
@@ -29,19 +30,25 @@ class Tracebacks:
     def __init__(self, cluster: Cluster, log: PoolLog) -> None:
         self._cluster = cluster
         self._log = log
-        self._written = defaultdict[str, dict[bytes, float]](dict)      # by queue and key: when
-        self._writes: dict[bytes, asyncio.Task[None]] = {}              # in flight, by key
+        # The time of the last write, by queue and key.
+        self._written: defaultdict[str, dict[bytes, float]] = defaultdict(dict)
+        self._writes: dict[bytes, asyncio.Task[None]] = {}      # the writes in flight, by key
         self._has_warned = False
 
     def add(self, job: Job) -> None:
         """Store the traceback of a failed job in the background, if that is due."""
         assert job.ending is not None, "the job has ended"
-        queue, failure = job.message.queue, failure_in(to_bytes(job.ending.reason))
-        key = failure and key_of(to_bytes(queue), failure)
-        if key and key not in self._writes and self._is_due(self._written[queue], key):
-            self._written[queue][key] = clock()
-            self._writes[key] = asyncio.create_task(
-                self._write(queue, key, stored_value(job.trace)))
+        queue = job.message.queue
+        failure = failure_in(to_bytes(job.ending.reason))
+        if not failure:
+            return
+        key = key_of(to_bytes(queue), failure)
+        if not key:     # the queue's name is too long
+            return
+        if key in self._writes or not self._admit(self._written[queue], key):
+            return
+        self._written[queue][key] = clock()
+        self._writes[key] = asyncio.create_task(self._write(queue, key, stored_value(job.trace)))
 
     async def finish(self) -> None:
         """Wait briefly for the writes in flight, and abandon the rest."""
@@ -55,14 +62,16 @@ class Tracebacks:
             write.cancel()
 
     @staticmethod
-    def _is_due(written: dict[bytes, float], key: bytes) -> bool:
+    def _admit(written: dict[bytes, float], key: bytes) -> bool:
+        """Return whether a key may be written now. If the queue has too many keys, an expired key
+        is removed from `written` to make room."""
         if key in written:
             return clock() >= written[key] + REFRESH_S
         if len(written) == KEYS_MAX:
-            oldest = min(written, key=written.__getitem__)
+            oldest = min(written, key=lambda other: written[other])
             if clock() < written[oldest] + KEPT_S:
                 return False
-            del written[oldest]     # it has expired
+            del written[oldest]
         return True
 
     async def _write(self, queue: str, key: bytes, value: bytes) -> None:
