@@ -1,9 +1,12 @@
 """A worker pool: processes that call a function for each message of some queues.
 
+A *job* is the call of that function for one message.
+
     core/       the pool's decisions, without I/O
     pool/       the pool's own process, which runs none of the user's code
-    worker/     a worker process
+    worker/     a worker process, which runs the jobs
 
-Both processes use the files at this level, except child.py and asyncjobs.py. Those are only for
-running pools of earlier releases. docs/internals/design.md (Worker pools) has the design.
+The files at this level are shared by the pool, its workers and raftnet.tasks. The exceptions are
+child.py and asyncjobs.py, which only running pools of earlier releases need.
+docs/internals/design.md (Worker pools) has the design.
 """

@@ -12,7 +12,8 @@ from raftnet.client.workers.attempts import Policy
 class Application(ABC):
     """The methods of raftnet.tasks.App that a worker process calls."""
 
-    # Returns the process's event loop, for a coroutine that a plain task has returned.
+    # Set by the worker. It returns the process's event loop, which is needed to run a coroutine
+    # that a plain task has returned.
     event_loop: Callable[[], Any] | None = None
 
     @property
@@ -23,7 +24,7 @@ class Application(ABC):
     @property
     @abstractmethod
     def endpoint(self) -> Endpoint | None:
-        """The cluster, if the code names one. Raises MalformedError."""
+        """The cluster that the app's code names, or None. Raises MalformedError."""
 
     def prepare(self) -> None:
         """Import the modules that declare tasks. Each worker process calls this first."""
@@ -41,8 +42,10 @@ class Application(ABC):
 
     @abstractmethod
     def describe(self, message: LeasedMessage) -> tuple[str, Policy]:
-        """Return the name of a message's task, or "", and its options.
-        This raises no exception, and runs none of the user's code."""
+        """Return the name of a message's task ("" if it has none), and the task's Policy.
+
+        This raises no exception, and runs none of the user's code.
+        """
 
     @abstractmethod
     def __call__(self, message: LeasedMessage) -> object:
@@ -50,4 +53,4 @@ class Application(ABC):
 
     @abstractmethod
     async def run_async(self, message: LeasedMessage) -> object:
-        """Run a message's task in the event loop, or a plain task in its default executor."""
+        """Run a message's task: an async task in the event loop, a plain task in a thread."""

@@ -1,7 +1,7 @@
-"""The worker process of a pool of commit 5a991f6, which starts `main` by name.
+"""The worker process for a pool that was started from commit 5a991f6.
 
 Such a pool may still be running when a newer version is installed, and must be able to replace a
-process that has died.
+process that has died. The pool starts `main` by name, and unpickles Result.
 """
 
 import asyncio
@@ -30,15 +30,19 @@ def main(pipe: Connection, packed: str | bytes, servers: list[str],
     """Send one Result for loading the function, then one for each message."""
     isolation.isolate(isolation.leave_parent())
     function = unpack(packed)
-    pipe.send(Result(None))
+    pipe.send(Result(reason=None))
     with Client(servers, timeout_s) as client, contextlib.suppress(EOFError, OSError):
         while True:
-            message, reason, trace = pipe.recv(), None, ""
+            message = pipe.recv()
             message.client = client
+            reason = None
+            trace = ""
             try:
-                if inspect.iscoroutine(found := function(message)):
-                    asyncio.run(found)
+                value = function(message)
+                if inspect.iscoroutine(value):
+                    asyncio.run(value)
             except BaseException as error:  # noqa: BLE001  # sys.exit() must not end the process
-                reason, trace = reason_of(error), traceback.format_exc()
+                reason = reason_of(error)
+                trace = traceback.format_exc()
             isolation.flush_output()
             pipe.send(Result(reason, trace, message.settled))

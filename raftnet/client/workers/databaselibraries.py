@@ -9,9 +9,11 @@ _PREFIXES = tuple(f"{name}." for name in _PACKAGES)
 
 
 def is_in_database_library(frame: FrameType) -> bool:
-    return f"{frame.f_globals.get('__name__')}.".startswith(_PREFIXES)
+    """Return whether the frame runs code of one of the libraries, or of a module inside it."""
+    module_name = frame.f_globals.get("__name__")
+    return f"{module_name}.".startswith(_PREFIXES)
 
 
 def has_database_library() -> bool:
-    """Return whether this process may have a connection with an open transaction."""
+    """Return whether one of the libraries is imported, so that a transaction may be open."""
     return any(name in sys.modules for name in _PACKAGES)

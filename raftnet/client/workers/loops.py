@@ -11,24 +11,35 @@ from raftnet.client.workers.threads import WholeJob
 
 
 def loop_of_imports() -> asyncio.AbstractEventLoop:
-    """Return the loop that the user's modules have bound objects to, or else a new one."""
+    """Return the event loop for this process's jobs.
+
+    That is the current loop if it is still open, because the user's modules may have bound objects
+    to it while they were imported. Otherwise a new loop becomes the current loop.
+    """
     with warnings.catch_warnings(action="ignore"), contextlib.suppress(RuntimeError):
-        if not (loop := asyncio.get_event_loop()).is_closed():
+        loop = asyncio.get_event_loop()     # warns or raises if there is no current loop
+        if not loop.is_closed():
             return loop
-    asyncio.set_event_loop(loop := asyncio.new_event_loop())
+    loop = asyncio.new_event_loop()
+    asyncio.set_event_loop(loop)
     return loop
 
 
 async def in_thread(function: Callable[..., Any], *args: Any) -> Any:
-    """Run a job. `asyncio.to_thread` would replace some exceptions, and hang on StopIteration."""
+    """Run a plain job in a thread of the loop's default executor, and return its value.
+
+    `asyncio.to_thread` would replace some exceptions, and hang on StopIteration. So the thread
+    returns the job's exception as a value, and the exception is raised here.
+    """
     def call() -> tuple[Any, BaseException | None]:
         try:
             return function(*args), None
         except BaseException as error:  # noqa: BLE001  # raised below
             return None, error
 
-    value, error = await asyncio.get_running_loop().run_in_executor(
-        None, WholeJob(contextvars.copy_context().run, call))
+    loop = asyncio.get_running_loop()
+    call_in_context = WholeJob(contextvars.copy_context().run, call)
+    value, error = await loop.run_in_executor(None, call_in_context)
     if error is not None:
         raise error
     return value

@@ -2,10 +2,11 @@
 
 from collections.abc import Callable
 
+# Each listener is called with the folder's path. reloading.py adds one in a worker process.
 listeners: list[Callable[[str], None]] = []
 
 
 def report_search(folder: str) -> None:
-    """Call this before listing the folder, so that no new file is missed."""
+    """Report a folder. Call this before listing the folder, so that no new file is missed."""
     for listener in listeners:
         listener(folder)

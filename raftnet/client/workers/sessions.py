@@ -1,4 +1,7 @@
-"""Finds the processes that a worker has started. Each worker leads its own session."""
+"""Finds the processes that a worker has started.
+
+Each worker leads its own POSIX session, so the session's id is the worker's process id.
+"""
 
 import contextlib
 import os
@@ -7,11 +10,20 @@ from pathlib import Path
 
 
 def session_members(session: int) -> set[int]:
-    """Return the live processes of a session. Only Linux can list them; elsewhere it is empty."""
-    found = set()
-    for path in Path("/proc").glob("[0-9]*") if sys.platform == "linux" else ():
-        with contextlib.suppress(OSError):      # it has ended meanwhile
-            if os.getsid(int(path.name)) == session and (
-                    (path / "stat").read_bytes().rpartition(b") ")[2][:1] != b"Z"):
-                found.add(int(path.name))
-    return found
+    """Return the ids of a session's live processes. The set is always empty except on Linux."""
+    members: set[int] = set()
+    if sys.platform != "linux":
+        return members
+    for process_folder in Path("/proc").glob("[0-9]*"):
+        with contextlib.suppress(OSError):      # the process has ended meanwhile
+            pid = int(process_folder.name)
+            if os.getsid(pid) == session and not _is_zombie(process_folder):
+                members.add(pid)
+    return members
+
+
+def _is_zombie(process_folder: Path) -> bool:
+    # The file reads "PID (NAME) STATE ...", and the name may itself contain parentheses.
+    stat = (process_folder / "stat").read_bytes()
+    _, _, after_name = stat.rpartition(b") ")
+    return after_name.startswith(b"Z")

@@ -5,30 +5,34 @@ import threading
 from collections.abc import Callable
 from typing import Any, Self
 
+# Windows has no SIGHUP.
 NUMBERS = tuple(getattr(signal, name) for name in ("SIGINT", "SIGTERM", "SIGHUP")
                 if hasattr(signal, name))
 
 
 class Signals:
-    """A context manager in which each signal in NUMBERS calls `heard` with its number. It does
-    nothing outside the main thread, or for a signal that is ignored or has another handler. Process
-    1 of a container needs it most, because there a signal without a handler has no effect."""
+    """A context manager in which each signal in NUMBERS calls `on_signal` with its number.
 
-    def __init__(self, heard: Callable[[int], None]) -> None:
-        self._handler = lambda number, _: heard(number)
-        self._before: dict[int, Any] = {}
+    It does nothing outside the main thread, or for a signal that is ignored or has another handler.
+    Process 1 of a container needs it most, because there a signal without a handler has no effect.
+    """
+
+    def __init__(self, on_signal: Callable[[int], None]) -> None:
+        self._handler = lambda number, _: on_signal(number)
+        self._previous_handlers: dict[int, Any] = {}        # by signal number
 
     def __enter__(self) -> Self:
         # Compare the names, because eventlet has a second object for the main thread.
-        if threading.current_thread().name == threading.main_thread().name:
-            for number in NUMBERS:
-                before = signal.getsignal(number)
-                if before in (signal.SIG_DFL, signal.default_int_handler):
-                    self._before[number] = before
-                    signal.signal(number, self._handler)
+        if threading.current_thread().name != threading.main_thread().name:
+            return self
+        for number in NUMBERS:
+            previous_handler = signal.getsignal(number)
+            if previous_handler in (signal.SIG_DFL, signal.default_int_handler):
+                self._previous_handlers[number] = previous_handler
+                signal.signal(number, self._handler)
         return self
 
     def __exit__(self, *_: object) -> None:
-        for number, before in self._before.items():
-            if signal.getsignal(number) is self._handler:
-                signal.signal(number, before)
+        for number, previous_handler in self._previous_handlers.items():
+            if signal.getsignal(number) is self._handler:       # nobody has replaced it since
+                signal.signal(number, previous_handler)

@@ -9,22 +9,34 @@ from raftnet.client.core.logs import warn
 
 
 class WholeJob(functools.partial[Any]):
-    """The call of a plain job. Until it has a thread, the job has not started."""
+    """Marks a call that runs a whole plain job, unlike a call that a running job submits.
+
+    Until such a call has a thread, its job has not started.
+    """
 
 
 class Executor(ThreadPoolExecutor):
-    """If no further thread can start, a call waits for one of the existing threads.
-    ThreadPoolExecutor would raise an exception, and run the call later all the same."""
+    """An executor in which a call waits for an existing thread if no further thread can start.
 
-    lacks_threads = False
+    ThreadPoolExecutor would raise an exception, and run the call later all the same.
+    """
+
+    lacks_threads = False       # whether the start of a thread has ever failed
 
     def submit(self, function: Any, /, *arguments: Any, **options: Any) -> Future[Any]:
+        """Schedule a call. Raises RuntimeError if there is no thread at all to wait for.
+
+        A WholeJob is accepted even then, because the worker returns that job to its queue.
+        """
         future = super().submit(function, *arguments, **options)
-        if not self._threads and not isinstance(function, WholeJob) and future.cancel():
+        if self._threads or isinstance(function, WholeJob):
+            return future
+        if future.cancel():
             raise RuntimeError("the worker cannot start any thread: raise its limits")
         return future
 
     def _adjust_thread_count(self) -> None:
+        """Start a thread if one is needed, and warn once if that fails."""
         try:
             super()._adjust_thread_count()
         except RuntimeError:
