@@ -1,4 +1,7 @@
-"""AsyncStop: delivers a job's pending exception to a coroutine, by cancelling its asyncio task."""
+"""AsyncStop: delivers a job's pending exception to a coroutine, by cancelling its asyncio task.
+
+control.py defines pending exceptions. interrupting.py delivers them to plain functions.
+"""
 
 import asyncio
 import contextlib
@@ -9,32 +12,43 @@ from raftnet.client.workers.control import Control
 
 
 class AsyncStop:
-    """A context manager around the await of the user's coroutine. It turns the CancelledError of a
-    soft limit into SoftTimeLimit, as `asyncio.timeout` turns one into TimeoutError."""
+    """A context manager that lets a cancel or a soft limit stop the coroutine awaited inside it.
+
+    It turns the CancelledError of a soft limit into SoftTimeLimit, as `asyncio.timeout` turns a
+    CancelledError into TimeoutError.
+    """
 
     def __init__(self, control: Control, task: "asyncio.Task[Any]") -> None:
-        self._control, self._task, self._before = control, task, control.interrupt
-        self._delivered: list[BaseException] = []
-        self._is_over = False
+        self._control = control
+        self._task = task
+        self._previous_interrupt = control.interrupt
+        self._delivered: list[BaseException] = []       # one exception for each `task.cancel()`
+        self._has_exited = False
 
     def __enter__(self) -> None:
         self._control.interrupt = self._interrupt
         if self._control.pending:
             self._interrupt(self._control)
 
-    def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
-        self._is_over, self._control.interrupt = True, self._before
+    def __exit__(self, error_type: object, error: BaseException | None, trace: object) -> None:
+        self._has_exited = True
+        self._control.interrupt = self._previous_interrupt
         for _ in self._delivered:
             self._task.uncancel()
-        if (self._delivered and isinstance(error, asyncio.CancelledError)
-                and isinstance(last := self._delivered[-1], SoftTimeLimit)):
-            raise last.with_traceback(error.__traceback__) from None
+        if self._delivered and isinstance(error, asyncio.CancelledError):
+            last_delivered = self._delivered[-1]
+            if isinstance(last_delivered, SoftTimeLimit):
+                raise last_delivered.with_traceback(error.__traceback__) from None
 
     def _interrupt(self, _: Control) -> None:
+        """Ask the event loop to cancel the task. Any thread may call this."""
         with contextlib.suppress(RuntimeError):     # the loop is closed
             self._task.get_loop().call_soon_threadsafe(self._cancel)
 
     def _cancel(self) -> None:
-        if not self._is_over and (error := self._control.take()):
+        if self._has_exited:
+            return
+        error = self._control.take()
+        if error is not None:
             self._delivered.append(error)
             self._task.cancel()

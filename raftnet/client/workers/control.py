@@ -1,4 +1,8 @@
-"""Control: the state that a running job shares with its worker, or with `app.testing()`."""
+"""Control: the state that a running job shares with its worker, or with `app.testing()`.
+
+A *stop request* asks a job to end early, and has a Cause. A cancel and a soft limit also raise an
+exception inside the job. That exception is *pending* until it has been delivered to the job.
+"""
 
 import threading
 from collections.abc import Callable
@@ -9,35 +13,51 @@ from raftnet.client.workers.attempts import DEFAULT_POLICY, Cause, ending_of
 
 
 class Control:
-    """The requests to stop one attempt, and the facts that decide how it ends.
+    """The requests to stop one attempt, and the facts that decide how the attempt ends."""
 
-    `causes` are the requests so far, and `pending` the exceptions that the job has yet to get.
-    `interrupt` delivers them (interrupting.py, asyncstop.py); a job in a thread has none."""
-
+    # Every job gets a Control, so the defaults are class attributes, which cost nothing to set up.
     policy = DEFAULT_POLICY
-    exception_cause = Cause.UNABLE      # where the job's exception came from; set by its Run
-    was_interrupted = False     # a cancel or soft limit has raised its exception in a plain job
-    has_run = True              # false if the message was settled without a call of its task
-    pool_wakes_parents = False  # so a child of a gather may leave its acknowledgement to the pool
-    is_child = False            # it does that
-    forgiven = 0                # attempts before the workflow's last stored step
-    queue_backoff_s: float | None = None        # the queue's backoff without those attempts
-    ending_without_start: Ending | None = None  # set if this worker could not start the job
+    # Where the job's exception came from. A task's Run sets this.
+    exception_cause = Cause.UNABLE
+    # Whether a cancel or a soft limit has raised its exception in a plain job.
+    was_interrupted = False
+    # False if the message was settled without a call of its task.
+    has_run = True
+    # Whether a child of a gather may leave its acknowledgement to the pool, which then wakes the
+    # parent.
+    pool_wakes_parents = False
+    # Whether this job is such a child, and leaves its acknowledgement to the pool.
+    is_child = False
+    # The number of attempts before the workflow's last stored step. They count for neither retries
+    # nor backoff.
+    forgiven = 0
+    # The queue's backoff, computed without the forgiven attempts.
+    queue_backoff_s: float | None = None
+    # How to settle the message if this worker could not start the job.
+    ending_without_start: Ending | None = None
+    # Delivers the pending exception (interrupting.py, asyncstop.py). None for a job in a thread.
     interrupt: Callable[["Control"], None] | None = None
-    has_no_signal: Callable[[], bool] | None = None     # since its start; only for the main thread
+    # Returns whether no signal has arrived since the job's start. Only the main thread may call it.
+    has_no_signal: Callable[[], bool] | None = None
 
     def __init__(self) -> None:
-        self.causes: list[Cause] = []
+        self.causes: list[Cause] = []       # of the stop requests so far
+        # The pending exception, if any. It is in a list so that `take` can remove it atomically.
         self.pending: list[BaseException] = []
 
     @property
     def should_stop(self) -> bool:
+        """Whether there is a stop request other than the pool's shutdown."""
         return any(cause is not Cause.SHUTDOWN for cause in self.causes)
 
     @property
     def forced(self) -> Cause | None:
-        """The cause that decides the ending, whichever exception the job raises."""
-        return next(filter(self.causes.__contains__, (Cause.CANCELLED, Cause.TIME_LIMIT)), None)
+        """The cause that decides the ending whichever exception the job raises, or None."""
+        if Cause.CANCELLED in self.causes:
+            return Cause.CANCELLED
+        if Cause.TIME_LIMIT in self.causes:
+            return Cause.TIME_LIMIT
+        return None
 
     @property
     def cause(self) -> Cause:
@@ -47,23 +67,37 @@ class Control:
     @property
     def is_undisturbed(self) -> bool:
         """Whether a sys.exit(0) in this thread is certainly the job's own choice."""
-        return not self.causes and (
-            self.has_no_signal is None or threading.current_thread() is not threading.main_thread()
-            or self.has_no_signal())
+        if self.causes:
+            return False
+        if self.has_no_signal is None:
+            return True
+        if threading.current_thread() is not threading.main_thread():
+            return True     # signal handlers run only in the main thread
+        return self.has_no_signal()
 
     def stop(self, cause: Cause) -> None:
-        """Note a request, once. Any thread may call this."""
-        if cause in self.causes or Cause.CANCELLED in self.causes:      # let it clean up
+        """Record a stop request, and interrupt the job for a cancel or a soft limit.
+
+        A repeated request is ignored. Any thread may call this.
+        """
+        if cause in self.causes:
+            return
+        if Cause.CANCELLED in self.causes:      # a cancelled job may clean up undisturbed
             return
         self.causes.append(cause)
-        if cause in (Cause.CANCELLED, Cause.SOFT_LIMIT):
-            self.pending[:] = [Cancelled("the job was cancelled") if cause is Cause.CANCELLED
-                               else SoftTimeLimit("the job has exceeded its soft limit")]
-            if (interrupt := self.interrupt) is not None:
-                interrupt(self)
+
+        if cause is Cause.CANCELLED:
+            self.pending[:] = [Cancelled("the job was cancelled")]
+        elif cause is Cause.SOFT_LIMIT:
+            self.pending[:] = [SoftTimeLimit("the job has exceeded its soft limit")]
+        else:
+            return
+        interrupt = self.interrupt      # read once, because the job's thread may reset it
+        if interrupt is not None:
+            interrupt(self)
 
     def take(self) -> BaseException | None:
-        """Return the pending exception. Only one caller gets it."""
+        """Remove and return the pending exception, or return None. Only one caller gets it."""
         try:
             return self.pending.pop()
         except IndexError:
@@ -73,15 +107,15 @@ class Control:
         """Return how to settle the message of a job that has failed or was stopped."""
         if self.ending_without_start is not None and self.forced is not Cause.CANCELLED:
             return self.ending_without_start
-        ending = ending_of(self.cause, error, self.policy, message.deliveries, message.delivery,
-                           self.forgiven)
+        ending = ending_of(self.cause, error, self.policy, attempt=message.deliveries,
+                           seed=message.delivery, forgiven=self.forgiven)
         if ending.verb == "nack" and ending.delay_s is None:
             return ending._replace(delay_s=self.queue_backoff_s)
         return ending
 
 
 def control_of(message: LeasedMessage) -> Control:
-    """Return the Control of a message's job."""
+    """Return the Control of a message's job, and create it if the message has none."""
     if message._control is None:
         message._control = Control()
     return message._control

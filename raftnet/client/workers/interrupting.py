@@ -1,10 +1,15 @@
 """Interrupter: raises a job's pending exception in the main thread, by means of a signal.
 
-The signal carries nothing. Its handler looks at the job that is running at that moment, so a late
-signal cannot hit the next job. It raises only in the user's code, and not during a call of raftnet
-or of a database library. A commit's callbacks are part of such a call. Otherwise the signal is
-repeated, and the job's next such call raises the exception before it begins, because a loop of
-requests spends almost no time outside of them.
+control.py defines pending exceptions. The signal carries no data. Its handler looks at the job that
+is running at that moment, so a late signal cannot hit the next job.
+
+The exception is raised only in the user's code, and never during a *protected call*: a call of
+raftnet or of a database library, including the callbacks of a commit. If the signal arrives during
+a protected call, there are two further ways to deliver the exception:
+
+- The signal is repeated until the exception has been raised.
+- A profile function (`sys.setprofile`) raises the exception just before the job's next protected
+  call begins. This is needed because a loop of requests spends almost no time outside of them.
 """
 
 import inspect
@@ -25,44 +30,63 @@ from typing import Any
 from raftnet.client.workers.control import Control
 from raftnet.client.workers.databaselibraries import is_in_database_library
 
-# One that programs rarely use: on Linux, on macOS, and on Windows.
-SIGNAL: int = (signal.SIGRTMAX - 3 if sys.platform == "linux"
-               else getattr(signal, "SIGURG", 0) or vars(signal)["SIGBREAK"])
+# A signal that programs rarely use.
+SIGNAL: int
+if sys.platform == "linux":
+    SIGNAL = signal.SIGRTMAX - 3
+elif hasattr(signal, "SIGURG"):     # macOS
+    SIGNAL = signal.SIGURG
+else:                               # Windows
+    SIGNAL = vars(signal)["SIGBREAK"]
+
 _REPEAT_S = 0.02
-_CLEANUPS = {"__exit__", "__del__", "close", "release"}     # skipping one would leave a lock held
+# The exception never replaces a call of a function with one of these names, because skipping the
+# call would leave a lock held, or a database connection in its transaction.
+_CLEANUPS = {"__exit__", "__del__", "close", "release"}
 _DATABASE_CLEANUPS = {"rollback", "set_rollback", "savepoint_rollback", "remove", "putconn"}
-_TRANSPARENT = "Task.__call__"
+# A direct call of a task only passes through this function of raftnet, so it is not protected.
+_UNPROTECTED_QUALNAME = "Task.__call__"
 
 
 def interruptibly(function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
-    """Call the user's function."""
+    """Call the user's function. This frame marks where the user's code begins on the stack."""
     return function(*args, **kwargs)
 
 
 class Interrupter:
-    """Create it in the main thread. Call `begin` and `end` there, around each job."""
+    """Handles SIGNAL from its creation until `close`.
+
+    Create it in the main thread. Call `begin` and `end` there, around each job.
+    """
 
     def __init__(self) -> None:
-        self._control: Control | None = None
-        self._thread, self._pid = get_ident(), os.getpid()
-        self._sending = allocate_lock()
-        self._before = signal.signal(SIGNAL, self._on_signal)
+        self._control: Control | None = None        # of the running job
+        self._main_thread_id = get_ident()
+        self._pid = os.getpid()
+        self._send_lock = allocate_lock()
+        self._previous_handler = signal.signal(SIGNAL, self._on_signal)
 
     def close(self) -> None:
-        signal.signal(SIGNAL, signal.SIG_IGN)       # discards one that is on its way
-        signal.signal(SIGNAL, self._before or signal.SIG_DFL)
+        """Restore the signal's previous handler."""
+        signal.signal(SIGNAL, signal.SIG_IGN)       # discards a signal that is on its way
+        signal.signal(SIGNAL, self._previous_handler or signal.SIG_DFL)
 
     def begin(self, control: Control) -> None:
-        self._control, control.interrupt = control, self._interrupt
+        """Let the stop requests of this job interrupt the main thread."""
+        self._control = control
+        control.interrupt = self._interrupt
 
     def end(self, control: Control) -> None:
-        self._control = control.interrupt = None
+        """Stop interrupting the job, and remove the profile function if it is still installed."""
+        self._control = None
+        control.interrupt = None
         if control.causes and os.getpid() == self._pid:
-            with self._sending:     # a signal that is being sent arrives before the next job
+            with self._send_lock:       # a signal that is being sent arrives before the next job
                 if sys.getprofile() == self._on_call:
                     sys.setprofile(None)
 
     def _interrupt(self, control: Control) -> None:
+        """Send the signal now, and repeat it from a new thread for as long as it is needed."""
         def repeat() -> None:
             while self._send(control):
                 sleep(_REPEAT_S)
@@ -71,50 +95,68 @@ class Interrupter:
         start_new_thread(repeat, ())
 
     def _send(self, control: Control) -> bool:
-        with self._sending:
-            if not (control is self._control and control.pending
-                    and signal.getsignal(SIGNAL) == self._on_signal):
+        """Send the signal if it can still deliver an exception. Return whether it was sent."""
+        with self._send_lock:
+            if control is not self._control or not control.pending:
+                return False
+            if signal.getsignal(SIGNAL) != self._on_signal:     # the job has replaced the handler
                 return False
             if sys.platform == "win32":
-                interrupt_main(signal.Signals(SIGNAL))      # this ends no system call
+                interrupt_main(signal.Signals(SIGNAL))      # this interrupts no system call
             else:
-                signal.pthread_kill(self._thread, SIGNAL)
+                signal.pthread_kill(self._main_thread_id, SIGNAL)
             return True
 
     def _on_signal(self, _: int, frame: FrameType | None) -> None:
+        """The signal handler: raise the pending exception, or else install the profile function."""
         if self._control is not None and self._control.pending:
-            self._raise_in(frame)
+            self._raise_if_in_user_code(frame)
             if sys.getprofile() is None:
                 sys.setprofile(self._on_call)
 
     def _on_call(self, frame: FrameType, event: str, _: object) -> None:
+        """The profile function: raise the pending exception in place of a protected call."""
         if self._control is None or not self._control.pending:
             sys.setprofile(None)
         elif event == "call" and _can_be_skipped(frame):
-            self._raise_in(frame.f_back)
+            self._raise_if_in_user_code(frame.f_back)
 
-    def _raise_in(self, frame: FrameType | None) -> None:
+    def _raise_if_in_user_code(self, frame: FrameType | None) -> None:
+        """Raise the pending exception if no protected call lies between `interruptibly` and the
+        frame. Otherwise return."""
         if frame is not None and frame.f_globals.get("__name__") == "contextlib":
             return      # a context manager would be entered, but never left
-        while frame is not None and not (_is_ours(frame) or is_in_database_library(frame)):
+
+        # Find the innermost frame of raftnet or of a database library.
+        while frame is not None:
+            if _is_in_raftnet(frame) or is_in_database_library(frame):
+                break
             frame = frame.f_back
-        if (frame is not None and frame.f_code is interruptibly.__code__ and self._control
-                and (error := self._control.take())):
+        if frame is None or frame.f_code is not interruptibly.__code__:
+            return
+
+        if self._control is None:
+            return
+        error = self._control.take()
+        if error is not None:
             self._control.was_interrupted = True
             raise error
 
 
 def _can_be_skipped(call: FrameType) -> bool:
-    """Return whether this is a call of a library that the exception may replace."""
+    """Return whether this frame begins a protected call that the exception may replace."""
     name = call.f_code.co_name
-    if name in _CLEANUPS or call.f_code.co_flags & (inspect.CO_GENERATOR | inspect.CO_COROUTINE):
+    if name in _CLEANUPS:
         return False
+    if call.f_code.co_flags & (inspect.CO_GENERATOR | inspect.CO_COROUTINE):
+        return False        # the event "call" also occurs when such a frame resumes
     if is_in_database_library(call):
         # A private function may be the callback of a weak reference, whose exceptions are ignored.
-        return name[0].isalpha() and name not in _DATABASE_CLEANUPS
-    return _is_ours(call)
+        is_public = name[0].isalpha()
+        return is_public and name not in _DATABASE_CLEANUPS
+    return _is_in_raftnet(call)
 
 
-def _is_ours(frame: FrameType) -> bool:
-    return (str(frame.f_globals.get("__name__")).startswith("raftnet.")
-            and frame.f_code.co_qualname != _TRANSPARENT)
+def _is_in_raftnet(frame: FrameType) -> bool:
+    module_name = str(frame.f_globals.get("__name__"))
+    return module_name.startswith("raftnet.") and frame.f_code.co_qualname != _UNPROTECTED_QUALNAME
