@@ -19,16 +19,16 @@ class AsyncWorkerClient(AsyncClient):
         self._retries = Retries(self)
 
     async def _send(self, request: Command[Any]) -> Any:
-        return await self._retrying(super()._send, self._retries.resuming(request))
+        return await self._send_with_retries(super()._send, self._retries.make_resumable(request))
 
     async def _ask(self, question: Question[Any]) -> Any:
-        return await self._retrying(super()._ask, question)
+        return await self._send_with_retries(super()._ask, question)
 
-    async def _retrying(self, send: Callable[[Any], Awaitable[Any]], request: Any) -> Any:
+    async def _send_with_retries(self, send: Callable[[Any], Awaitable[Any]], request: Any) -> Any:
         while True:
             try:
                 return await send(request)
             except (NoAnswerError, RefusedError) as error:
-                if not self._retries.allow(request, error):
+                if not self._retries.should_retry(request, error):
                     raise
             await asyncio.sleep(PAUSE_S_MIN)

@@ -1,7 +1,9 @@
 """Lets the requests of a running task outlast an outage, as the requests of its pool do.
 
-A job cannot be settled while its own shard is down, so giving up would only fail finished work.
-Requests to other shards, and those with a time limit of their own, time out as usual.
+A job's *own shard* is the shard that holds its queue. The job cannot be settled while that shard is
+down, so giving up on a request to it would only fail finished work. Such requests are therefore
+retried until the job is told to stop. Requests to other shards, and requests with a time limit of
+their own, time out as usual.
 """
 
 import contextlib
@@ -27,9 +29,10 @@ class _Sender(NamedTuple):
     """The job on whose behalf requests are sent."""
 
     message: LeasedMessage
-    gives_up: Callable[[LeasedMessage], bool]
+    gives_up: Callable[[LeasedMessage], bool]       # returns whether to stop retrying
 
 
+# None outside of jobs.
 _sender = contextvars.ContextVar[_Sender | None]("raftnet sender", default=None)
 
 
@@ -45,7 +48,10 @@ def _should_stop(message: LeasedMessage) -> bool:
 @contextlib.contextmanager
 def retrying_until(message: LeasedMessage,
                    gives_up: Callable[[LeasedMessage], bool]) -> Iterator[None]:
-    """Retry for longer than usual, to store work that is already done."""
+    """Inside the block, retry requests until `gives_up(message)` is true.
+
+    This lets a job that was told to stop still store the work that it has already done.
+    """
     token = _sender.set(_Sender(message, gives_up))
     try:
         yield
@@ -60,31 +66,40 @@ class Retries:
         self._routes = client._routes
         self._rule = RetryRule(self._routes, warn)
 
-    def resuming(self, request: Command[Any]) -> Command[Any]:
-        """Return the command, so that it continues in its session if its outcome is unknown."""
+    def make_resumable(self, request: Command[Any]) -> Command[Any]:
+        """Return a copy of the command that continues in its session if its outcome is unknown.
+
+        A command that has its own rule for resuming keeps that rule.
+        """
         def resumes(error: NoAnswerError, shard: Nodes) -> bool:
-            return self._waits_for(request) and self._rule.resumes(request.command, error, shard)
+            if not self._must_outlast_outage(request):
+                return False
+            return self._rule.resumes(request.command, error, shard)
 
         return request._replace(resumes=request.resumes or resumes)
 
-    def allow(self, request: Command[Any] | Question[Any],
-              error: NoAnswerError | RefusedError) -> bool:
+    def should_retry(self, request: Command[Any] | Question[Any],
+                     error: NoAnswerError | RefusedError) -> bool:
         """Return whether to send the request again, and if so, log the error."""
         if isinstance(error, NoAnswerError):
-            is_outage = error.known     # else it may have been executed
+            is_outage = error.known     # if the outcome is unknown, it may have been executed
         else:
             is_outage = may_heal(error) and error.code != ErrorCode.FULL
-        if not (is_outage and self._waits_for(request)):
-            return False
-        self._rule.pause_after(error, 0.0)
-        return True
+        if is_outage and self._must_outlast_outage(request):
+            self._rule.pause_after(error, last_pause_s=0.0)     # only called to log the error
+            return True
+        return False
 
-    def _waits_for(self, request: Command[Any] | Question[Any]) -> bool:
+    def _must_outlast_outage(self, request: Command[Any] | Question[Any]) -> bool:
+        """Return whether a job that has not given up sends this request to its own shard."""
         sender = _sender.get()
         if sender is None or sender.gives_up(sender.message):
             return False
-        if request.wait_s or request.nodes is not None:     # `nodes`: a part of a routed request
+        if request.wait_s:                  # the request has its own time limit
             return False
+        if request.nodes is not None:       # the request is one part of a routed request
+            return False
+
         if isinstance(request, Command):
             subjects = subjects_of(request.command[OPERATION_AT:])
         elif request.kind == Kind.READ and request.address is None:
@@ -92,7 +107,8 @@ class Retries:
         else:
             return False
         own_shard = self._routes.owner_of(slot_of(queue_name(sender.message.queue)))
-        return {self._routes.owner_of(slot_of(subject)) for subject in subjects} == {own_shard}
+        target_shards = {self._routes.owner_of(slot_of(subject)) for subject in subjects}
+        return target_shards == {own_shard}
 
 
 class WorkerClient(Client):
@@ -103,16 +119,16 @@ class WorkerClient(Client):
         self._retries = Retries(self)
 
     def _send(self, request: Command[Any], stop: Any = None) -> Any:
-        return self._retrying(super()._send, self._retries.resuming(request), stop)
+        return self._send_with_retries(super()._send, self._retries.make_resumable(request), stop)
 
     def _ask(self, question: Question[Any]) -> Any:
-        return self._retrying(super()._ask, question)
+        return self._send_with_retries(super()._ask, question)
 
-    def _retrying(self, send: Callable[..., Any], request: Any, *more: Any) -> Any:
+    def _send_with_retries(self, send: Callable[..., Any], request: Any, *args: Any) -> Any:
         while True:
             try:
-                return send(request, *more)
+                return send(request, *args)
             except (NoAnswerError, RefusedError) as error:
-                if not self._retries.allow(request, error):
+                if not self._retries.should_retry(request, error):
                     raise
             time.sleep(PAUSE_S_MIN)
