@@ -1,8 +1,11 @@
-"""Finds the source files of a pool's workers, and notices when they change.
+"""Finds the source files of a pool's workers, and notices when they change (`work --reload`).
 
-A worker reports each file before it reads it. So the pool also learns of a module that fails to
-import or that a job imports late, and misses no edit during a start. It also reports the folders in
-which its app discovers modules.
+A worker reports each file before it reads the file. So the pool also learns of a module that fails
+to import or that a job imports late, and misses no edit during a start. A worker also reports the
+folders in which its app discovers modules.
+
+The *version* of a path is a value that changes when the file is edited, or when the folder gains or
+loses a module.
 """
 
 import contextlib
@@ -14,24 +17,30 @@ from types import CodeType
 from raftnet.client.workers import searchedfolders
 from raftnet.client.workers.channel import Channel, Imported
 
-POLL_S = 0.25
-_INSTALLED = {"site-packages", "dist-packages"}
-_FIXED = Path(os.__file__).parent, Path(__file__).parents[2]    # the standard library, and raftnet
+POLL_S = 0.25       # how often the pool looks for changes
+
+# Files in these folders are not watched.
+_INSTALLATION_FOLDER_NAMES = {"site-packages", "dist-packages"}
+_STANDARD_LIBRARY = Path(os.__file__).parent
+_RAFTNET_PACKAGE = Path(__file__).parents[2]
 
 
 def report_imports(channel: Channel) -> None:
-    """Report the user's modules that this process imports, and compile them from their source. A
-    .pyc file records only whole seconds, so it may be stale after two quick edits."""
-    cached_code = SourceFileLoader.get_code
+    """From now on, report the user's modules that this process imports to the pool.
+
+    These modules are also compiled from their source. A .pyc file records only whole seconds, so it
+    may be stale after two quick edits.
+    """
+    original_get_code = SourceFileLoader.get_code
 
     def report(path: str) -> None:
-        if _is_users(path):
+        if _is_user_code(path):
             with contextlib.suppress(OSError):      # the socket is closed when atexit functions run
-                channel.send(Imported(str(Path(path).absolute()), _version(path)))
+                channel.send(Imported(str(Path(path).absolute()), _version_of(path)))
 
     def get_code(self: SourceFileLoader, name: str) -> CodeType | None:
-        if not _is_users(self.path):
-            return cached_code(self, name)
+        if not _is_user_code(self.path):
+            return original_get_code(self, name)
         report(self.path)
         return self.source_to_code(self.get_data(self.path), self.path)
 
@@ -39,35 +48,49 @@ def report_imports(channel: Channel) -> None:
     searchedfolders.listeners.append(report)
 
 
-def _is_users(name: str) -> bool:
-    path = Path(name).absolute()
-    return _INSTALLED.isdisjoint(path.parts) and not any(map(path.is_relative_to, _FIXED))
+def _is_user_code(path: str) -> bool:
+    """Return whether the path is outside installed packages, the standard library and raftnet."""
+    absolute = Path(path).absolute()
+    if _INSTALLATION_FOLDER_NAMES.intersection(absolute.parts):
+        return False
+    if absolute.is_relative_to(_STANDARD_LIBRARY):
+        return False
+    return not absolute.is_relative_to(_RAFTNET_PACKAGE)
 
 
 class Sources(dict[str, object]):
     """The version of each file and folder that the workers have reported, by its path."""
 
     def changed(self) -> str:
-        """Return a path whose version differs now, or ""."""
-        return next((path for path, version in self.items() if _version(path) != version), "")
+        """Return a path whose version has changed, or "" if there is none."""
+        for path, version in self.items():
+            if _version_of(path) != version:
+                return path
+        return ""
 
     def refresh(self) -> None:
-        """Prepare a restart. The files stay watched, because the workers may not find them then."""
-        files = {path: _version(path) for path in self if not os.path.isdir(path)}
+        """Prepare a restart: record the current versions of the files, and forget the folders.
+
+        The files stay watched, because the new workers may fail before they report them.
+        """
+        files = {path: _version_of(path) for path in self if not os.path.isdir(path)}
         self.clear()
         self.update(files)
 
     def add_folders(self) -> None:
-        """Also watch for new modules in the same folders, because an import may have missed one."""
-        self.update({folder: _version(folder) for folder in map(os.path.dirname, self)})
+        """Also watch the folder of each path, because a new module may repair a failed import."""
+        folders = [os.path.dirname(path) for path in self]
+        self.update({folder: _version_of(folder) for folder in folders})
 
 
-def _version(path: str) -> object:
+def _version_of(path: str) -> object:
+    """Return a folder's set of modules, a file's times and size, or None if it cannot be read."""
     try:
         if os.path.isdir(path):
             folder = Path(path).absolute()
             modules = folder.glob("[!.]*.py")       # an editor's lock file starts with a dot
-            return {*modules, *folder.glob("*/__init__.py")}
+            packages = folder.glob("*/__init__.py")
+            return {*modules, *packages}
         status = os.stat(path)
     except OSError:
         return None

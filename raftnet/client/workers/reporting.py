@@ -1,7 +1,8 @@
 """Reporter: stores the progress that jobs report, in the keys `QUEUE/progress/ID`.
 
-Each queue with reports has a thread that writes the newest values once a second. A value may be
-written after its run has ended, so it names its delivery, and does not replace that of a later run.
+Each queue with reports has a thread that writes the newest value of each job once a second. A value
+may be written after its attempt has ended. So it is stored with the attempt's delivery number, and
+never replaces the value of a later attempt.
 """
 
 import contextlib
@@ -18,71 +19,94 @@ from raftnet.client.values.storedsteps import KEPT_S
 from raftnet.errors import RaftnetError
 from raftnet.wire.reservedkeys import JobKeys
 
-BYTES_MAX = 1024
-THREAD = "raftnet progress"
+BYTES_MAX = 1024                # of the JSON of one value
+THREAD = "raftnet progress"     # the name of the writing threads
 _INTERVAL_S = 1.0
-_BATCH = 500
+_BATCH_SIZE = 500               # reports in one transaction
 
 
 class Report(NamedTuple):
-    """A JSON value. With `is_final`, the job has ended, and it is kept as long as the result."""
+    """The progress of one job."""
 
     message: LeasedMessage
-    data: bytes
-    is_final: bool = False
+    data: bytes                 # the value, as JSON
+    is_final: bool = False      # the job has ended, so keep the value only as long as its result
 
 
 def write(reports: list[Report]) -> None:
-    """Store reports of one queue. Raises RaftnetError."""
+    """Store reports that all belong to one queue. Raises RaftnetError."""
     client = reports[0].message.client
-    keys = [JobKeys(each.message.queue, each.message.id).progress for each in reports]
+    keys = [JobKeys(report.message.queue, report.message.id).progress for report in reports]
+    stored_items = client.execute([{"get": key} for key in keys])
+
     operations: list[dict[str, Any]] = []
-    for (message, data, is_final), key, item in zip(
-            reports, keys, client.execute([{"get": key} for key in keys]), strict=True):
-        with contextlib.suppress(RaftnetError, LookupError, TypeError):
-            if item and item.json()["delivery"] > message.delivery:
+    for report, key, stored in zip(reports, keys, stored_items, strict=True):
+        message = report.message
+        with contextlib.suppress(RaftnetError, LookupError, TypeError):     # not a valid report
+            if stored and stored.json()["delivery"] > message.delivery:
                 continue
-        ttl_s = (message._keep_ms or 0) / 1000 if is_final else KEPT_S
-        value = b'{"delivery": %d, "value": %b}' % (message.delivery, data)
-        operations.append({"put": key, "value": value, "ttl": ttl_s} if ttl_s else {"delete": key})
+        if report.is_final:
+            ttl_s = (message._keep_ms or 0) / 1000
+        else:
+            ttl_s = KEPT_S
+        if ttl_s:
+            value = b'{"delivery": %d, "value": %b}' % (message.delivery, report.data)
+            operations.append({"put": key, "value": value, "ttl": ttl_s})
+        else:
+            operations.append({"delete": key})
     if operations:
         client.execute(operations)
 
 
 class Reporter:
-    """The unwritten reports of a process, by queue and id. Any thread may add one."""
+    """Collects the reports of a process, and writes them in the background."""
 
     def __init__(self, warn_once: Callable[[str], None]) -> None:
         self._warn_once = warn_once
         self._reset()
 
     def _reset(self) -> None:
-        self._pid, self._lock = os.getpid(), threading.Lock()
-        self._queues: dict[str, dict[int, Report]] = {}
+        self._lock = threading.Lock()
+        # The newest unwritten reports, by queue and message id. A queue has an entry for as long
+        # as its thread runs.
+        self._unwritten: dict[str, dict[int, Report]] = {}
+        self._pid = os.getpid()     # set last, because other threads read it without the lock
 
     def add(self, report: Report) -> None:
+        """Schedule a report, or drop it if no thread can be started. Any thread may call this."""
         if self._pid != os.getpid():        # a forked child has none of the threads
             self._reset()
+        queue = report.message.queue
         with self._lock, contextlib.suppress(NoThreadError):
-            if (queue := report.message.queue) not in self._queues:
-                start_thread(threading.Thread(target=self._run, args=(queue,), name=THREAD,
-                                              daemon=False))
-            self._queues.setdefault(queue, {})[report.message.id] = report
+            if queue not in self._unwritten:
+                start_thread(threading.Thread(target=self._write_periodically, args=(queue,),
+                                              name=THREAD, daemon=False))
+            self._unwritten.setdefault(queue, {})[report.message.id] = report
 
-    def _run(self, queue: str) -> None:
+    def _write_periodically(self, queue: str) -> None:
+        """Write a queue's reports at intervals, until an interval brings no new report."""
         while True:
             with self._lock:
-                if not (reports := list(self._queues.pop(queue, {}).values())):
+                reports = list(self._unwritten.pop(queue, {}).values())
+                if not reports:
                     return
-                self._queues[queue] = {}
+                self._unwritten[queue] = {}
             try:
-                for at in range(0, len(reports), _BATCH):
-                    write(reports[at:at + _BATCH])
+                for start in range(0, len(reports), _BATCH_SIZE):
+                    write(reports[start:start + _BATCH_SIZE])
             except RaftnetError as error:
                 self._warn_once(f"{queue}: cannot store a job's progress ({type(error).__name__}): "
                                 "check the cluster with `raftnet status`")
-                with self._lock:        # retry those of unfinished jobs, until the process exits
-                    for each in reports if may_heal(error) else ():
-                        if not each.is_final and threading.main_thread().is_alive():
-                            self._queues[queue].setdefault(each.message.id, each)
+                if may_heal(error):
+                    self._retry_later(queue, reports)
             time.sleep(_INTERVAL_S)
+
+    def _retry_later(self, queue: str, reports: list[Report]) -> None:
+        """Put back the reports of unfinished jobs, unless they have newer reports by now.
+
+        Nothing is put back once the main thread has ended, so that the process can exit.
+        """
+        with self._lock:
+            for report in reports:
+                if not report.is_final and threading.main_thread().is_alive():
+                    self._unwritten[queue].setdefault(report.message.id, report)
