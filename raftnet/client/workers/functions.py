@@ -1,7 +1,11 @@
 """Passes the function of a worker pool to the worker processes.
 
-The function is sent by name, as `module:function` or pickled, so it must be in a module that these
-processes can import. Every error is a MalformedError that says what to do.
+The pool *packs* the function, and each worker *unpacks* it. A packed function is either the text
+`module:function` or a pickle. Both only name the function, so it must be in a module that the
+workers can import. The *main program* is the module `__main__` of the pool's process.
+
+Every error is a MalformedError that says what to do. The parameter `advice` is a text that is
+appended to the error if an import of the user's code raises an exception.
 """
 
 import contextlib
@@ -25,14 +29,16 @@ from raftnet.client.workers.channel import Program
 from raftnet.errors import MalformedError, RaftnetError
 
 Function = Callable[..., Any]
-GUARD = ("worker processes import the main program, so its startup code must be under "
-         '`if __name__ == "__main__":`')
+
 SETUP_ADVICE = ("; if a framework must be initialized before this import, pass its setup function, "
                 'as in --setup django:setup or setup="django:setup"')
-_FORM = "expected module:function, such as tasks:send_mail"
-_PICKLED_MAIN = pickle.SHORT_BINUNICODE + b"\x08__main__"
-_SHOWN_MAX = 20             # function names listed in an error
-_importing_main = False
+_GUARD_ADVICE = ("worker processes import the main program, so its startup code must be under "
+                 '`if __name__ == "__main__":`')
+_FORM_ADVICE = "expected module:function, such as tasks:send_mail"
+_PICKLED_MAIN = pickle.SHORT_BINUNICODE + b"\x08__main__"       # that string inside a pickle
+_LISTED_NAMES_MAX = 20      # of the functions, and of the apps, that an error suggests
+
+_is_importing_main = False      # true while a worker imports the main program
 
 
 class _UnguardedError(RaftnetError):
@@ -44,31 +50,34 @@ class _UnguardedError(RaftnetError):
 
 def describe_program() -> Program:
     """Return what a worker process needs to import the main program, as multiprocessing does."""
-    if _importing_main:
-        raise _UnguardedError(f"a worker process called work() itself: {GUARD}")
-    module = sys.modules["__main__"]
+    if _is_importing_main:
+        raise _UnguardedError(f"a worker process called work() itself: {_GUARD_ADVICE}")
+    main_module = sys.modules["__main__"]
     preparation: dict[str, Any] = {"name": "raftnet worker"}
-    if name := getattr(getattr(module, "__spec__", None), "name", None):
-        preparation["init_main_from_name"] = name
-    elif os.path.isfile(path := getattr(module, "__file__", None) or ""):
-        preparation["init_main_from_path"] = os.path.abspath(path)
+
+    spec = getattr(main_module, "__spec__", None)
+    module_name = getattr(spec, "name", None)
+    if module_name:
+        preparation["init_main_from_name"] = module_name
+    else:
+        path = getattr(main_module, "__file__", None)
+        if path and os.path.isfile(path):
+            preparation["init_main_from_path"] = os.path.abspath(path)
+
     # The key lets a job connect to a multiprocessing.Manager of the program.
     preparation["authkey"] = bytes(multiprocessing.current_process().authkey)
-    if method := multiprocessing.get_start_method(allow_none=True):
-        preparation["start_method"] = method
+    start_method = multiprocessing.get_start_method(allow_none=True)
+    if start_method:
+        preparation["start_method"] = start_method
     return Program(sys.argv, preparation)
 
 
 def pack(function: Function | str) -> str | bytes:
     """Check the function and return the form in which it is sent."""
     if isinstance(function, str):
-        module, _, name = function.partition(":")
-        if module.endswith(".py"):
-            raise MalformedError(f"{function!r}: {_FORM}, without .py")
-        if not all(part.isidentifier() for part in (*module.split("."), *name.split("."))):
-            raise MalformedError(f"{function!r}: {_FORM}")
+        _check_function_name(function)
         return function
-    _check(function)
+    _check_can_be_served(function)
     try:
         return pickle.dumps(function)
     except Exception as error:  # an object's own pickling code may raise anything
@@ -76,54 +85,86 @@ def pack(function: Function | str) -> str | bytes:
                              f"with def at the top level of a module ({error})") from error
 
 
+def _check_function_name(text: str) -> None:
+    """Refuse a text that does not have the form `module:function`."""
+    module_name, _, function_path = text.partition(":")
+    if module_name.endswith(".py"):
+        raise MalformedError(f"{text!r}: {_FORM_ADVICE}, without .py")
+    parts = module_name.split(".") + function_path.split(".")
+    if not all(part.isidentifier() for part in parts):
+        raise MalformedError(f"{text!r}: {_FORM_ADVICE}")
+
+
 # --- in a worker process
 
 
 def is_in_main(packed: str | bytes) -> bool:
-    """Return whether the function is defined in the main program."""
-    return packed.startswith("__main__:") if isinstance(packed, str) else b"__main__" in packed
+    """Return whether the function is defined in the main program.
+
+    For a pickle this is a guess: any mention of `__main__` counts.
+    """
+    if isinstance(packed, str):
+        return packed.startswith("__main__:")
+    return b"__main__" in packed
 
 
 def import_main(program: Program, advice: str, needed: list[str | bytes | None]) -> None:
-    """Import the pool's main program under another name than __main__. A __main__.py often has no
-    guard, so it is imported only if it defines one of the `needed` functions."""
-    global _importing_main
-    _importing_main = True
+    """Import the main program under another name than `__main__`.
+
+    A file __main__.py often lacks the guard `if __name__ == "__main__":`, so such a file is
+    imported only if it defines one of the packed functions in `needed`.
+    """
+    global _is_importing_main
+    _is_importing_main = True
     try:
         spawn.prepare(program.preparation)
-        name = program.preparation.get("init_main_from_name", "")
-        if name.rpartition(".")[2] == "__main__" and any(
-                is_in_main(each) if isinstance(each, str) else _PICKLED_MAIN in each
-                for each in needed if each):
-            _import_package_main(name)
+        module_name = program.preparation.get("init_main_from_name", "")
+        is_package_main = module_name.rpartition(".")[2] == "__main__"
+        if is_package_main and any(_names_main_module(packed) for packed in needed if packed):
+            _import_package_main(module_name)
     except _UnguardedError as error:
         raise MalformedError(str(error)) from error
     except BaseException as error:
         raise MalformedError("a worker process cannot import the main program: "
-                             f"{_describe(error)}{advice}") from error
+                             f"{_describe_error(error)}{advice}") from error
     finally:
-        _importing_main = False
+        _is_importing_main = False
+
+
+def _names_main_module(packed: str | bytes) -> bool:
+    """Like `is_in_main`, but a pickle must name exactly `__main__`, and not `package.__main__`."""
+    if isinstance(packed, str):
+        return is_in_main(packed)
+    return _PICKLED_MAIN in packed
 
 
 def _import_package_main(name: str) -> None:
     """Import the __main__.py of a package, folder or zip file, which multiprocessing leaves out."""
-    finder: Any = importlib.util if "." in name else importlib.machinery.PathFinder
-    spec = finder.find_spec(name)
-    module = sys.modules["__main__"] = sys.modules["__mp_main__"] = importlib.util.module_from_spec(
-        spec)
+    spec: Any
+    if "." in name:
+        spec = importlib.util.find_spec(name)
+    else:
+        spec = importlib.machinery.PathFinder.find_spec(name)
+    module = importlib.util.module_from_spec(spec)
+    sys.modules["__main__"] = module
+    sys.modules["__mp_main__"] = module
     module.__name__ = "__mp_main__"
     exec(spec.loader.get_code(name), vars(module))     # noqa: S102  # as an import does
 
 
 def check_signature(function: Function) -> None:
-    """Refuse a function that cannot be called with a message. A decorator may supply arguments, so
-    only the outermost signature counts, and none that a wrapper has copied."""
-    if hasattr(function, "__signature__") or (
-            hasattr(function, "__wrapped__") and type(function) is not FunctionType):
+    """Refuse a function that cannot be called with a message.
+
+    A decorator may supply arguments, so only the signature of the outermost wrapper counts. Nothing
+    is checked if that signature may be a copy of the wrapped function's.
+    """
+    if hasattr(function, "__signature__"):
+        return
+    if hasattr(function, "__wrapped__") and type(function) is not FunctionType:
         return
     try:
         signature = inspect.signature(function, follow_wrapped=False)
-    except (TypeError, ValueError):     # a built-in function has none
+    except (TypeError, ValueError):     # a built-in function has no signature
         return
     try:
         signature.bind(None)
@@ -142,8 +183,8 @@ def call_setup(packed: str | bytes) -> None:
     try:
         setup()
     except BaseException as error:
-        raise MalformedError(f"the setup function {name_of(setup)} failed: {_describe(error)}"
-                             ) from error
+        raise MalformedError(f"the setup function {name_of(setup)} failed: "
+                             f"{_describe_error(error)}") from error
 
 
 def prepare(app: Application) -> None:
@@ -151,17 +192,18 @@ def prepare(app: Application) -> None:
     try:
         app.prepare()
     except BaseException as error:
-        raise MalformedError(f"the app's tasks cannot be loaded: {_describe(error)}") from error
+        raise MalformedError("the app's tasks cannot be loaded: "
+                             f"{_describe_error(error)}") from error
 
 
 def unpack(packed: str | bytes, advice: str = "") -> Function:
-    """Return the function. `advice` is added to the error if its module raises an exception."""
+    """Import the module of a packed function, and return the function."""
     if isinstance(packed, str):
-        return _find(packed, advice)
+        return _find_by_name(packed, advice)
 
     class Unpickler(pickle.Unpickler):
         def find_class(self, module: str, name: str) -> Any:
-            _import(module, advice)
+            _import_module(module, advice)      # for a better error than pickle's
             return super().find_class(module, name)
 
     try:
@@ -174,54 +216,69 @@ def unpack(packed: str | bytes, advice: str = "") -> Function:
                              f'"__main__":`: {reason_of(error)}') from error
 
 
-def _find(text: str, advice: str) -> Function:
-    module_name, _, path = text.partition(":")
-    if (folder := os.getcwd()) not in sys.path:
-        sys.path.insert(0, folder)
-    module = _import(module_name, advice)
-    found: Any = module
-    for part in path.split("."):
-        found = getattr(found, part, None)
-    if found is None:
-        known = [name for name, value in vars(module).items()
-                 if inspect.isfunction(value) and value.__module__ == module_name]
-        apps = [name for name, value in vars(module).items() if Application in type(value).__mro__]
-        raise MalformedError(f"the module {module_name} has no function {path}; available "
-                             "functions: " + (", ".join(known[:_SHOWN_MAX]) or "none")
-                             + ("; available apps: " + ", ".join(apps[:_SHOWN_MAX])) * bool(apps))
-    _check(found, text)
-    return found
+def _find_by_name(text: str, advice: str) -> Function:
+    """Return the function that `module:function` names. The function's part may contain dots."""
+    module_name, _, function_path = text.partition(":")
+    current_folder = os.getcwd()
+    if current_folder not in sys.path:
+        sys.path.insert(0, current_folder)
+    module = _import_module(module_name, advice)
+
+    function: Any = module
+    for attribute in function_path.split("."):
+        function = getattr(function, attribute, None)
+    if function is None:
+        raise MalformedError(f"the module {module_name} has no function {function_path}; "
+                             f"{_list_alternatives(module, module_name)}")
+    _check_can_be_served(function, text)
+    return function
 
 
-def _import(name: str, advice: str) -> ModuleType:
+def _list_alternatives(module: ModuleType, module_name: str) -> str:
+    """Return a text that lists the module's own functions, and its apps."""
+    function_names = [name for name, value in vars(module).items()
+                      if inspect.isfunction(value) and value.__module__ == module_name]
+    app_names = [name for name, value in vars(module).items() if _is_app(value)]
+    listed_functions = ", ".join(function_names[:_LISTED_NAMES_MAX]) or "none"
+    text = f"available functions: {listed_functions}"
+    if app_names:
+        text += "; available apps: " + ", ".join(app_names[:_LISTED_NAMES_MAX])
+    return text
+
+
+def _import_module(name: str, advice: str) -> ModuleType:
     try:
         return importlib.import_module(name)
     except BaseException as error:
-        missing = error.name if isinstance(error, ModuleNotFoundError) else None
-        if missing is not None and f"{name}.".startswith(f"{missing}."):
-            raise MalformedError(f"cannot find the module {missing} in {os.getcwd()} or on "
-                                 "Python's module search path") from error
+        if isinstance(error, ModuleNotFoundError) and error.name is not None:
+            # The missing module may instead be one that the user's module imports.
+            is_module_or_its_package = f"{name}.".startswith(f"{error.name}.")
+            if is_module_or_its_package:
+                raise MalformedError(f"cannot find the module {error.name} in {os.getcwd()} or on "
+                                     "Python's module search path") from error
         if isinstance(error, (SyntaxError, ImportError)):
             advice = ""
-        raise MalformedError(f"the module {name} cannot be imported: {_describe(error)}{advice}"
-                             ) from error
+        raise MalformedError(f"the module {name} cannot be imported: "
+                             f"{_describe_error(error)}{advice}") from error
 
 
-def _describe(error: BaseException) -> str:
+def _describe_error(error: BaseException) -> str:
+    """Describe an exception in one line, with the file and line that raised it."""
     if isinstance(error, SyntaxError):          # its text already has the location
         return reason_of(error)
-    place = traceback.extract_tb(error.__traceback__)[-1]
-    return f"{reason_of(error)} ({place.filename}, line {place.lineno})"
+    last_frame = traceback.extract_tb(error.__traceback__)[-1]
+    return f"{reason_of(error)} ({last_frame.filename}, line {last_frame.lineno})"
 
 
 # --- in both
 
 
-def _check(function: object, name: str = "") -> None:
+def _check_can_be_served(function: object, name: str = "") -> None:
+    """Refuse a single task, an object that is not callable, and a generator function."""
     app = None
     with contextlib.suppress(Exception):        # a proxy may raise anything
         app = getattr(function, "app", None)
-    if Application in type(app).__mro__:
+    if _is_app(app):
         raise MalformedError(f"{name or name_of(function)} is a single task, but a pool serves a "
                              "whole app: pass the task's app instead, as in shop:app")
     if not callable(function):
@@ -229,6 +286,11 @@ def _check(function: object, name: str = "") -> None:
     if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
         raise MalformedError(f"{name_of(function)} is a generator (it contains yield), so calling "
                              "it would not run its body")
+
+
+def _is_app(value: object) -> bool:
+    # Unlike `isinstance`, this does not read `value.__class__`, which may run a proxy's code.
+    return Application in type(value).__mro__
 
 
 def name_of(function: object) -> str:
