@@ -1,13 +1,22 @@
-"""The values that a pool and a worker process exchange over their socket, as pickles with a length.
+"""The channel: the socket between a pool and a worker process, and the values sent over it.
 
-The pool sends a Startup, then a message for each job. The process answers with Loaded, then with
-reports about jobs, which it names by the delivery number of their message. The first process of a
-pool sends Described before Loaded, and waits for the pool's Endpoint.
+Each value is a pickle, preceded by its length. The pool sends a Startup, then a message for each
+job. The worker answers with Loaded, then with *reports* about jobs. A report names its job by the
+delivery number of the job's message. The first worker of a pool sends Described before Loaded, and
+waits for the pool's Endpoint.
 
 The values that every job needs are plain tuples, because pickling a class takes many times as long:
-the fields of a message, and the reports (STARTED, delivery) and (SUCCEEDED, delivery). For a
-task, STARTED is followed by its name, its time limit, and its Policy if it has set any of it.
-SUCCEEDED may be followed by whether the job is a child of a gather, and the fields of its result.
+
+    the fields of a message                                 see `fields_of`
+    (STARTED, delivery)                                     for a function
+    (STARTED, delivery, name, time limit, *policy)          for a task; with the first fields of its
+                                                            Policy if the task has set any option
+    (SUCCEEDED, delivery)
+    (SUCCEEDED, delivery, is child of a gather, *result)    with the fields of a JobResult, if any
+    (EXITED, delivery)
+
+STARTED_ASYNC has the same forms as STARTED. Running pools of earlier releases unpickle the classes
+of this module, so the classes must keep their names and the order of their fields.
 """
 
 import contextlib
@@ -36,13 +45,18 @@ from raftnet.wire.queueresults import Outcome
 #      the worker, times async jobs
 #   4  Failed replaces Finished and Retried
 VERSION = 4
-PROBE = "probe"             # asks a process with async jobs for a Blocker
+
+PROBE = "probe"             # the pool asks a worker with async jobs to send a Blocker
+
+# The first item of a report that is a plain tuple.
 STARTED = 0                 # the function is being called
-STARTED_ASYNC = 1           # the same, for a job that can be cancelled
+STARTED_ASYNC = 1           # the function is being called in a job that the worker can cancel
 SUCCEEDED = 2               # the function has returned
-EXITED = 3                  # the same, but the function called sys.exit(0)
+EXITED = 3                  # the function has called sys.exit(0), which counts as a return
+
 _LENGTH = struct.Struct(">Q")
-_WATCH_S = 0.05
+_READ_BYTES = 1 << 16
+_WATCH_INTERVAL_S = 0.05
 
 
 class Program(NamedTuple):
@@ -63,13 +77,18 @@ class Startup(NamedTuple):
     endpoint: Endpoint | None       # None if an app may choose the cluster
     timeout_s: float | None
     log_levels: dict[str, int] | None = None        # by logger name; None in version 1
-    is_first: bool = False          # the process sends Described and Deployed
-    reports_imports: bool = False
-    sent_version: int = 0           # versions 1 and 2 send none
+    is_first: bool = False          # the worker must send Described and Deployed
+    reports_imports: bool = False   # the worker must send Imported, for --reload
+    sent_version: int = 0           # pools of versions 1 and 2 send none
 
     @property
     def version(self) -> int:
-        return self.sent_version or (1 if self.log_levels is None else 2)
+        """The version of the channel that the pool speaks."""
+        if self.sent_version:
+            return self.sent_version
+        if self.log_levels is None:
+            return 1
+        return 2
 
 
 class Stop(NamedTuple):
@@ -80,7 +99,10 @@ class Stop(NamedTuple):
 
 
 class Aborted(NamedTuple):
-    """An attempt has failed because its process has died. The next process reports that."""
+    """The pool tells a worker that an attempt has failed because another worker has died.
+
+    The receiving worker passes the fields to Application.note_aborted.
+    """
 
     task: str
     id: int
@@ -90,7 +112,7 @@ class Aborted(NamedTuple):
 
 
 class Imported(NamedTuple):
-    """The process is about to read this version of a source file."""
+    """The worker is about to read this version of a source file or folder (reloading.py)."""
 
     path: str
     version: object
@@ -127,13 +149,14 @@ class Failed(NamedTuple):
     """The function has raised an exception, or has exceeded its time limit.
 
     The cause travels beside the ending, because running pools of older releases unpickle an Ending
-    with exactly three fields."""
+    with exactly three fields.
+    """
 
     delivery: int
     cause: Cause
     ending: Ending
     trace: str          # empty if the function has chosen its ending, or was stopped
-    is_retry: bool      # it has raised Retry from the exception in `trace`
+    is_retry: bool      # the function has raised Retry from the exception in `trace`
 
 
 class Finished(NamedTuple):
@@ -150,12 +173,11 @@ class Retried(Finished):
 
 
 class Logged(NamedTuple):
-    """A log record, and the files that the process has written it to ("" for a NullHandler).
-    `delivery` is 0 outside of async jobs."""
+    """A log record of the worker (forwarding.py)."""
 
-    delivery: int
-    fields: dict[str, Any]
-    files: list[str]
+    delivery: int               # 0 outside of async jobs
+    fields: dict[str, Any]      # the record's attributes
+    files: list[str]            # where the worker's own handlers have written it; "" for no file
 
 
 class Usage(NamedTuple):
@@ -166,7 +188,7 @@ class Usage(NamedTuple):
 
 
 class Blocker(NamedTuple):
-    """The job that blocks the event loop; 0 if none does."""
+    """The answer to PROBE: the job that blocks the event loop, or 0 if no job does."""
 
     delivery: int
 
@@ -179,6 +201,7 @@ def fields_of(message: LeasedMessage) -> tuple[Any, ...]:
 
 def message_of(fields: tuple[Any, ...]) -> LeasedMessage:
     """Return the message that `fields_of` was called with."""
+    # The first five fields are the constructor's arguments, and the others are attributes.
     message = LeasedMessage(*fields[:5])
     message.lease_s, message.queue, message.group, message._keep_ms = fields[5:]
     return message
@@ -191,9 +214,10 @@ def encode(value: object) -> bytes:
 
 
 def decode(received: bytearray) -> Iterator[Any]:
-    """Yield the complete values in a buffer, and remove them from it."""
+    """Yield the complete values in a buffer, and remove their bytes from the buffer."""
     while len(received) >= _LENGTH.size:
-        end = _LENGTH.size + _LENGTH.unpack_from(received)[0]
+        (length,) = _LENGTH.unpack_from(received)
+        end = _LENGTH.size + length
         if len(received) < end:
             return
         value = pickle.loads(received[_LENGTH.size:end])    # trusted: our own process sent it
@@ -209,14 +233,16 @@ class Channel:
         self._socket = socket.socket(fileno=descriptor)
         self._socket.set_inheritable(False)
         self._socket.setblocking(True)
-        self._received = bytearray()
-        self._values: deque[Any] = deque()
-        self._reading = threading.Lock()
-        self._sending = threading.RLock()       # a signal handler may log
+        self._received = bytearray()            # the bytes of an incomplete value
+        self._values: deque[Any] = deque()      # decoded, but not yet yielded
+        self._read_lock = threading.Lock()
+        self._send_lock = threading.RLock()     # reentrant, because a signal handler may log
         self._pid = os.getpid()
-        # Linux wakes a blocked recv, but not a poll, each time the pool reads one of our reports.
-        self._poll = select.poll() if hasattr(select, "poll") else None
-        if self._poll is not None:
+        # An optimisation: wait in poll() rather than in recv(). Linux wakes a blocked recv(), but
+        # not a poll(), each time the pool reads one of our reports.
+        self._poll = None
+        if hasattr(select, "poll"):
+            self._poll = select.poll()
             self._poll.register(self._socket, select.POLLIN)
 
     @property
@@ -227,7 +253,7 @@ class Channel:
     def __iter__(self) -> Iterator[Any]:
         """Yield the pool's values until it closes the socket. A Stop goes to `on_stop` instead."""
         while True:
-            with self._reading:
+            with self._read_lock:
                 while not self._values:
                     if self._poll is not None:
                         self._poll.poll()
@@ -235,34 +261,47 @@ class Channel:
                         return
             yield self._values.popleft()
 
+    def receive(self) -> Any:
+        """Wait for the pool's next value. Raises StopIteration if the socket is closed."""
+        return next(iter(self))
+
     def watch(self) -> None:
         """Look for a Stop while the iterating thread is busy. Run this in a thread of its own."""
         with contextlib.suppress(OSError, ValueError):      # the socket is closed
             while True:
-                sleep(_WATCH_S)
-                with self._reading:
-                    if (self._poll.poll(0) if self._poll else select.select(
-                            [self._socket], [], [], 0)[0]) and not self._read():
+                sleep(_WATCH_INTERVAL_S)
+                with self._read_lock:
+                    if self._is_readable() and not self._read():
                         return
 
+    def _is_readable(self) -> bool:
+        if self._poll is not None:
+            return bool(self._poll.poll(0))
+        readable, _, _ = select.select([self._socket], [], [], 0)
+        return bool(readable)
+
     def _read(self) -> bool:
+        """Read once from the socket, and dispatch the complete values. Return False at its end."""
         try:
-            more = self._socket.recv(1 << 16)
+            data = self._socket.recv(_READ_BYTES)
         except OSError:
             return False
-        self._received += more
+        self._received += data
         for value in decode(self._received):
-            (self.on_stop if type(value) is Stop else self._values.append)(value)
-        return bool(more)
+            if type(value) is Stop:
+                self.on_stop(value)
+            else:
+                self._values.append(value)
+        return bool(data)
 
     def send(self, report: object) -> None:
         """Send a report. A forked copy of the process sends nothing."""
         if not self.is_forked:
-            with self._sending:
+            with self._send_lock:
                 self._socket.sendall(encode(report))
 
     def close(self) -> None:
-        """Close the socket; in a forked copy of the process, only that copy's descriptor."""
+        """Close the socket. A forked copy of the process closes only its own descriptor."""
         if not self.is_forked:
             with contextlib.suppress(OSError):
                 self._socket.shutdown(socket.SHUT_RDWR)

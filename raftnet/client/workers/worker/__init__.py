@@ -11,6 +11,7 @@ import sys
 from collections.abc import Callable
 
 from raftnet.client.client import Client
+from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.unreachable import stay_silent
 from raftnet.client.workers import forwarding, functions
 from raftnet.client.workers.application import Application
@@ -24,48 +25,58 @@ from raftnet.errors import MalformedError
 
 
 def main() -> None:
-    """Run jobs until the pool closes the socket whose descriptor is the first argument. An
-    optional second argument is the descriptor of the program's resource tracker."""
+    """Run jobs until the pool closes the channel.
+
+    The first command-line argument is the descriptor of the channel's socket. An optional second
+    argument is the descriptor of the resource tracker that the pool's program uses.
+    """
     if len(sys.argv) > 2:
         from multiprocessing import resource_tracker
         resource_tracker._resource_tracker._fd = int(sys.argv[2])   # type: ignore[attr-defined]
-    _run(int(sys.argv[1]), isolation.take_stdin())
+    _run(descriptor=int(sys.argv[1]), wait_for_pool_death=isolation.take_stdin())
 
 
-def main_if_frozen(theirs: socket.socket) -> None:
-    """Run jobs in a process that multiprocessing has started."""
-    _run(theirs.detach(), isolation.leave_parent())
+def main_if_frozen(channel_socket: socket.socket) -> None:
+    """Run jobs in a process that multiprocessing has started.
+
+    A program that is packed into an executable has no other way to start a worker.
+    """
+    _run(descriptor=channel_socket.detach(), wait_for_pool_death=isolation.leave_parent())
 
 
-def _run(descriptor: int, wait_for_pool: Callable[[], object]) -> None:
-    isolation.isolate(wait_for_pool)
+def _run(descriptor: int, wait_for_pool_death: Callable[[], object]) -> None:
+    isolation.isolate(wait_for_pool_death)
     channel = Channel(descriptor)
     if hasattr(os, "register_at_fork"):
         os.register_at_fork(after_in_child=channel.close)
     with contextlib.closing(channel), contextlib.suppress(ConnectionError):
-        _serve(channel, next(iter(channel)))
+        startup = channel.receive()
+        _serve(channel, startup)
 
 
 def _serve(channel: Channel, startup: Startup) -> None:
+    """Load the user's code and run its jobs, or tell the pool why the code cannot be loaded."""
     if startup.log_levels is not None:
-        forwarding.forward(channel, startup.log_levels[""])
+        forwarding.forward(channel, root_level=startup.log_levels[""])
     if startup.reports_imports:
         report_imports(channel)
+
+    app = None
     try:
         function = _load(startup)
         functions.check_signature(function)
-        app = function if isinstance(function, Application) else None
-        if app is not None:
+        if isinstance(function, Application):
+            app = function
             functions.prepare(app)
         endpoint = startup.endpoint
         if startup.is_first:
-            channel.send(Described([], None) if app is None else Described(
-                list(map(str.__str__, app.queues)), None if endpoint else app.endpoint))
-            endpoint = next(iter(channel))
+            channel.send(_describe_app(app, endpoint))
+            endpoint = channel.receive()
     except MalformedError as error:
-        channel.send(Loaded(str(error)))
+        channel.send(Loaded(error=str(error)))
         return
-    forwarding.adopt(startup.log_levels or {})
+    forwarding.adopt_levels(startup.log_levels or {})
+
     client_class = Client if app is None else WorkerClient
     with client_class(endpoint, startup.timeout_s, nobody=stay_silent) as client:
         if app is not None:
@@ -77,14 +88,33 @@ def _serve(channel: Channel, startup: Startup) -> None:
 
 
 def _load(startup: Startup) -> Function:
-    """Import the main program, call the setup function, and return the job's function."""
-    function, setup, program = startup.function, startup.setup, startup.program
-    sys.argv = program.argv
-    if setup is not None and functions.is_in_main(function) and not functions.is_in_main(setup):
-        functions.call_setup(setup)
-        setup = None
-    advice = "" if startup.setup else functions.SETUP_ADVICE
-    functions.import_main(program, advice, [startup.function, startup.setup])
-    if setup is not None:
-        functions.call_setup(setup)
-    return functions.unpack(function, advice)
+    """Import the main program, call the setup function, and return the job's function.
+
+    The setup function runs before the module of the job's function is imported. If that module is
+    the main program, the setup therefore comes first, unless it is defined there too.
+    """
+    sys.argv = startup.program.argv
+    pending_setup = startup.setup
+    if (pending_setup is not None and functions.is_in_main(startup.function)
+            and not functions.is_in_main(pending_setup)):
+        functions.call_setup(pending_setup)
+        pending_setup = None
+
+    advice = ""
+    if not startup.setup:
+        advice = functions.SETUP_ADVICE
+    functions.import_main(startup.program, advice, needed=[startup.function, startup.setup])
+    if pending_setup is not None:
+        functions.call_setup(pending_setup)
+    return functions.unpack(startup.function, advice)
+
+
+def _describe_app(app: Application | None, pool_endpoint: Endpoint | None) -> Described:
+    """Return the app's queues, and also the app's cluster if the pool has not been given one."""
+    if app is None:
+        return Described(queues=[], endpoint=None)
+    # The pool must not unpickle a subclass of str, because that would import the user's code.
+    queues = [str.__str__(queue) for queue in app.queues]
+    if pool_endpoint:
+        return Described(queues, endpoint=None)
+    return Described(queues, app.endpoint)

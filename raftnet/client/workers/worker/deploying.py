@@ -1,7 +1,7 @@
 """Applies an app's settings and schedules, in the first worker process of a pool.
 
-Rules: the first attempt ends before any job starts. If it fails because of an outage, a thread
-repeats it while the jobs run, so that one unreachable shard does not stop the queues of the others.
+The first attempt ends before any job starts. If it fails because of an outage, a thread repeats
+it while the jobs run, so that one unreachable shard does not stop the queues of the other shards.
 """
 
 import logging
@@ -16,7 +16,10 @@ from raftnet.errors import NoAnswerError, RaftnetError, RefusedError
 
 
 def deploy(app: Application | None, channel: Channel, pause_s: float = 0.0) -> None:
-    """Make one attempt after the pause. Send Deployed, or start a thread for the next attempt."""
+    """Wait for `pause_s`, then make one attempt, and send its result to the pool as Deployed.
+
+    After a transient error, send nothing, and start a thread for the next attempt.
+    """
     time.sleep(pause_s)
     try:
         if app is not None:
@@ -25,8 +28,14 @@ def deploy(app: Application | None, channel: Channel, pause_s: float = 0.0) -> N
         text = f"cannot apply the app's settings and schedules: {error}"
         if isinstance(error, NoAnswerError | RefusedError) and is_transient(error):
             logging.getLogger(NAME).warning("%s; retrying in the background", text)
-            start_thread(deploy, (app, channel, min(2 * pause_s or PAUSE_S_MIN, PAUSE_S_MAX)))
+            start_thread(deploy, (app, channel, _next_pause_s(pause_s)))
         else:
-            channel.send(Deployed(text))
+            channel.send(Deployed(error=text))
     else:
         channel.send(Deployed())
+
+
+def _next_pause_s(pause_s: float) -> float:
+    if pause_s == 0:
+        return PAUSE_S_MIN
+    return min(2 * pause_s, PAUSE_S_MAX)
