@@ -1,8 +1,12 @@
-"""Runs jobs on the one event loop of a worker process, or in threads that it awaits.
+"""Runs jobs on the one event loop of a worker process, or in threads that the loop awaits.
 
-Rules: a job is cancelled when the pool stops it. It is reported as finished only when the tasks,
-threads and processes that it started have ended too. If that takes too long, the pool kills the
-process. Those tasks are not cancelled here, because they may serve a connection that jobs share.
+A job's asyncio task is cancelled when the pool stops the job. The job is then reported as finished
+only when its *helpers* have ended too: the tasks, threads and processes that it has started. If
+that takes too long, the pool kills the process. Helper tasks are not cancelled here, because they
+may serve a connection that jobs share.
+
+A running worker of an earlier release may import this module after an upgrade. So AsyncJobs keeps
+its signatures, and uses only names that the modules of such a worker already have.
 """
 
 import asyncio
@@ -36,77 +40,106 @@ from raftnet.client.workers.worker import helpers, ownership
 from raftnet.client.workers.worker.isolation import start_thread
 from raftnet.client.workers.worker.ownership import Job
 
+# Called with a job's message, its return value and its exception.
 Finish = Callable[[LeasedMessage, object, BaseException | None], None]
+
 _BLOCKED_S = 0.3            # a loop that runs no callback for so long counts as blocked
-_POLL_S = 0.05
-_HELPERS_S = 0.5            # for the helpers of a cancelled job that has its process to itself
-_THREAD_WAIT_S = 1.0        # then a job that has no thread goes back to its queue
-_SPARE_THREADS = 32         # asyncio's default executor has at most so many
-_NOTHING = contextlib.nullcontext()
+_HELPERS_POLL_S = 0.05
+_HELPERS_GRACE_S = 0.5      # for the helpers of a cancelled job that has its process to itself
+_THREAD_WAIT_S = 1.0        # a job that has no thread after this time goes back to its queue
+_SPARE_THREADS = 32         # for `asyncio.to_thread`; asyncio's own executor has at most so many
+_NO_STOP = contextlib.nullcontext()
 
 
 class AsyncJobs:
-    """The event loop of a worker process. `begin` reports the start of a job and returns its time
-    limit, and `finish` reports its end. An app uses AsyncStop itself."""
+    """The event loop of a worker process, and the jobs that run on it.
+
+    `is_app` and `is_async` say whether the pool's function is an app, or an async function. `begin`
+    reports the start of a job and returns its time limit, and `finish` reports the end of a job.
+    """
 
     def __init__(self, channel: Channel, startup: Startup, is_app: bool, is_async: bool,
                  begin: Callable[[int, LeasedMessage], float | None], finish: Finish) -> None:
         self._channel = channel
-        self._begin = begin
-        self._is_timing = startup.version < 3       # an older pool sends no Stop
-        self._is_alone = startup.concurrency == 1
-        self._in_threads = not (is_app or is_async or self._is_alone)
-        self._needs_stop = not (is_app or self._in_threads)
-        self._limited: dict[int, tuple[Control, asyncio.Task[Any]]] = {}        # by delivery
-        self._finish = finish
+        self._report_start = begin
+        self._report_end = finish
+        # A pool before version 3 sends no Stop at a job's time limit, so the worker needs a timer.
+        self._uses_own_timers = startup.version < 3
+        self._runs_one_job_at_a_time = startup.concurrency == 1
+        is_plain_function = not is_app and not is_async
+        self._runs_jobs_in_threads = is_plain_function and not self._runs_one_job_at_a_time
+        # An app and `_run_in_thread` use AsyncStop themselves.
+        self._needs_async_stop = not is_app and not self._runs_jobs_in_threads
+
+        # The jobs that `expire` can still cancel, by delivery number.
+        self._expirable: dict[int, tuple[Control, asyncio.Task[Any]]] = {}
+        # The loop keeps only weak references to tasks, so this set keeps the jobs' tasks alive.
+        self._job_tasks: set[asyncio.Task[None]] = set()
+        self._delivery_by_task = weakref.WeakKeyDictionary[Any, int]()      # also of helper tasks
+
         self._runner = asyncio.Runner(loop_factory=loop_of_imports)
         self.loop = self._runner.get_loop()
-        self._running: set[asyncio.Task[None]] = set()
-        self._owners = weakref.WeakKeyDictionary[Any, int]()        # task -> delivery
-        threads = startup.concurrency + _SPARE_THREADS if is_app or self._in_threads else None
-        if threads or startup.time_limit_s or not getattr(self.loop, "_default_executor", None):
-            self.loop.set_default_executor(_Executor(threads, helpers.EXECUTOR))
-        self.loop.set_task_factory(
-            functools.partial(self._create_task, self.loop.get_task_factory()))
+        self._install_executor(startup, is_app)
+        previous_factory = self.loop.get_task_factory()
+        self.loop.set_task_factory(functools.partial(self._create_task, previous_factory))
         ownership.start_tracking()
 
-    def serve(self, function: Function, received: Iterator[Any]) -> None:
-        """Start a task for each message. The loop keeps running between jobs."""
-        if self._in_threads:
-            function = functools.partial(_in_thread, function)
+    def _install_executor(self, startup: Startup, is_app: bool) -> None:
+        """Set the loop's default executor. An executor that the user's modules have set is kept,
+        unless jobs need threads or have a time limit."""
+        if is_app or self._runs_jobs_in_threads:
+            max_threads = startup.concurrency + _SPARE_THREADS
+        elif startup.time_limit_s or not getattr(self.loop, "_default_executor", None):
+            max_threads = None      # the default of ThreadPoolExecutor
+        else:
+            return
+        executor = _TrackingExecutor(max_threads, thread_name_prefix=helpers.EXECUTOR)
+        self.loop.set_default_executor(executor)
 
-        def read() -> None:
+    def serve(self, function: Function, received: Iterator[Any]) -> None:
+        """Start a task for each message in `received`, and return when `received` ends.
+
+        The loop keeps running between jobs. `received` blocks, so it is read in another thread,
+        which can also answer a PROBE while a job blocks the loop.
+        """
+        if self._runs_jobs_in_threads:
+            function = functools.partial(_run_in_thread, function)
+
+        def read_channel() -> None:
             for value in received:
                 if value == PROBE:
                     self._channel.send(Blocker(self._find_blocker()))
                 else:
-                    self.loop.call_soon_threadsafe(start, value)
+                    self.loop.call_soon_threadsafe(start_job, value)
             self.loop.call_soon_threadsafe(self.loop.stop)
 
-        def start(message: LeasedMessage) -> None:
-            task = self.loop.create_task(self._run(message, function))
-            self._running.add(task)
-            task.add_done_callback(end)
+        def start_job(message: LeasedMessage) -> None:
+            task = self.loop.create_task(self._run_job(message, function))
+            self._job_tasks.add(task)
+            task.add_done_callback(on_task_done)
 
-        def end(task: asyncio.Task[None]) -> None:
-            self._running.discard(task)
+        def on_task_done(task: asyncio.Task[None]) -> None:
+            self._job_tasks.discard(task)
             try:
                 task.result()
-            except BaseException:  # noqa: BLE001  # the job was not reported, and the pool waits
+            except BaseException:  # noqa: BLE001  # the pool would wait forever for a report
                 traceback.print_exc()
                 os._exit(1)
 
-        start_thread(read, ())
+        start_thread(read_channel, ())
         while True:
             try:
-                return self.loop.run_forever()
-            except (SystemExit, KeyboardInterrupt):     # in a task; the job that awaits it fails
+                self.loop.run_forever()
+                return
+            except (SystemExit, KeyboardInterrupt):
+                # asyncio stops the loop if a task raises one of these. Only the job that awaits the
+                # task should fail, so the loop is started again.
                 if self._channel.is_forked:
                     raise
 
     def run_one(self, message: LeasedMessage, coroutine: Awaitable[object]) -> None:
         """Run the coroutine that a plain function has returned."""
-        self.loop.run_until_complete(self._run(message, lambda _: coroutine))
+        self.loop.run_until_complete(self._run_job(message, lambda _: coroutine))
 
     def close(self) -> None:
         """Cancel the remaining tasks and close the loop."""
@@ -115,80 +148,115 @@ class AsyncJobs:
     def expire(self, delivery: int) -> None:
         """Cancel a job at its time limit. Any thread may call this."""
         def cancel() -> None:
-            if (found := self._limited.pop(delivery, None)) is not None:
-                control, task = found
-                control.causes.append(Cause.TIME_LIMIT)
-                task.cancel()
+            if delivery not in self._expirable:
+                return
+            control, task = self._expirable.pop(delivery)
+            control.causes.append(Cause.TIME_LIMIT)
+            task.cancel()
 
         self.loop.call_soon_threadsafe(cancel)
 
-    async def _run(self, message: LeasedMessage, function: Function) -> None:
-        job, error, value, control = Job(message.delivery), None, None, message._control
+    async def _run_job(self, message: LeasedMessage, function: Function) -> None:
+        """Run one job in the current task, and report its start and its end."""
+        job = Job(message.delivery)
+        control = message._control
+        task: Any = asyncio.current_task()
         ownership.current.set(job)
         forwarding.delivery.set(job.delivery)
         outages.begin_job(message)
-        task: Any = asyncio.current_task()
-        self._owners[task] = job.delivery
-        limit_s = self._begin(STARTED_ASYNC, message)
-        timer = limit_s and self._is_timing and self.loop.call_later(limit_s, self.expire,
-                                                                     job.delivery)
-        self._limited[job.delivery] = control, task
+        self._delivery_by_task[task] = job.delivery
+
+        limit_s = self._report_start(STARTED_ASYNC, message)
+        timer = None
+        if limit_s and self._uses_own_timers:
+            timer = self.loop.call_later(limit_s, self.expire, job.delivery)
+        self._expirable[job.delivery] = (control, task)
+
+        value = None
+        error = None
         try:
-            with AsyncStop(control, task) if self._needs_stop else _NOTHING:
+            stop = AsyncStop(control, task) if self._needs_async_stop else _NO_STOP
+            with stop:
                 value = await function(message)
-        except BaseException as found:  # noqa: BLE001  # also sys.exit() and cancellation
-            error = found
-        self._limited.pop(job.delivery, None)
-        if job.whole_call is not None and job.whole_call.cancelled():
+        except BaseException as raised:  # noqa: BLE001  # also sys.exit() and cancellation
+            error = raised
+
+        self._expirable.pop(job.delivery, None)
+        if job.whole_call is not None and job.whole_call.cancelled():       # it never got a thread
             control.exception_cause = Cause.NOT_STARTED
             control.ending_without_start = ending_of(Cause.NOT_STARTED)
-        if timer:
+        if timer is not None:
             timer.cancel()
         if control.causes:
-            await self._await_helpers(job, control.causes, error is not None)
-        self._finish(message, value, error)
+            await self._await_helpers(job, control.causes, has_failed=error is not None)
+        self._report_end(message, value, error)
 
     async def _await_helpers(self, job: Job, causes: list[Cause], has_failed: bool) -> None:
-        is_cancelled, end = has_failed and Cause.CANCELLED in causes, self.loop.time() + _HELPERS_S
-        while (is_cancelled or Cause.TIME_LIMIT in causes) and job.is_active():
-            if is_cancelled and self._is_alone and self.loop.time() > end:
-                helpers.end_all()
-            await asyncio.sleep(_POLL_S)
+        """Wait for the helpers of a job that a cancel or its time limit has ended.
 
-    def _create_task(self, earlier: Any, loop: asyncio.AbstractEventLoop, coroutine: Any,
+        If a cancelled job has the process to itself, exit when its helpers take too long.
+        """
+        is_cancelled = has_failed and Cause.CANCELLED in causes
+        if not is_cancelled and Cause.TIME_LIMIT not in causes:
+            return
+        may_exit = is_cancelled and self._runs_one_job_at_a_time
+        deadline = self.loop.time() + _HELPERS_GRACE_S
+        while job.is_active():
+            if may_exit and self.loop.time() > deadline:
+                helpers.end_all()
+            await asyncio.sleep(_HELPERS_POLL_S)
+
+    def _create_task(self, previous_factory: Any, loop: asyncio.AbstractEventLoop, coroutine: Any,
                      **options: Any) -> asyncio.Task[Any]:
-        task = (earlier(loop, coroutine, **options) if earlier
-                else asyncio.Task(coroutine, loop=loop, **options))
-        if (job := ownership.current.get()) is not None:
-            self._owners[task] = job.delivery
+        """The loop's task factory: create a task, and record which job has started it."""
+        if previous_factory:
+            task = previous_factory(loop, coroutine, **options)
+        else:
+            task = asyncio.Task(coroutine, loop=loop, **options)
+        job = ownership.current.get()
+        if job is not None:
+            self._delivery_by_task[task] = job.delivery
             job.add(task)
         return task
 
     def _find_blocker(self) -> int:
-        """Return the delivery number of the job that blocks the loop, or 0."""
-        has_run = threading.Event()
-        self.loop.call_soon_threadsafe(has_run.set)
-        task = None if has_run.wait(_BLOCKED_S) else asyncio.current_task(self.loop)
-        return 0 if task is None else self._owners.get(task, 0)
+        """Return the delivery number of the job that blocks the loop, or 0 if no job does."""
+        callback_has_run = threading.Event()
+        self.loop.call_soon_threadsafe(callback_has_run.set)
+        if callback_has_run.wait(_BLOCKED_S):
+            return 0
+        task = asyncio.current_task(self.loop)
+        if task is None:
+            return 0
+        return self._delivery_by_task.get(task, 0)
 
 
-async def _in_thread(function: Function, message: LeasedMessage) -> object:
-    found = await in_thread(function, message)
-    if inspect.iscoroutine(found) and (task := asyncio.current_task()):
-        with AsyncStop(message._control, task):
-            return await found
-    return found
+async def _run_in_thread(function: Function, message: LeasedMessage) -> object:
+    """Call a plain function in a thread. If it returns a coroutine, await that on the loop."""
+    value = await in_thread(function, message)
+    if inspect.iscoroutine(value):
+        task = asyncio.current_task()
+        if task is not None:
+            with AsyncStop(message._control, task):
+                return await value
+    return value
 
 
-class _Executor(Executor):
-    """The executor of `asyncio.to_thread`. Cancelling a job does not stop its calls."""
+class _TrackingExecutor(Executor):
+    """The executor of plain jobs and of `asyncio.to_thread`.
+
+    It records each call in its job, because cancelling a job does not stop the job's calls.
+    """
 
     def submit(self, function: Any, /, *arguments: Any, **options: Any) -> Future[Any]:
         future = super().submit(function, *arguments, **options)
-        if (job := ownership.current.get()) is not None:
-            job.add(future)
-            if isinstance(function, WholeJob):
-                job.whole_call = future
-                if self.lacks_threads:      # cancelling has no effect once the call has begun
-                    asyncio.get_running_loop().call_later(_THREAD_WAIT_S, future.cancel)
+        job = ownership.current.get()
+        if job is None:
+            return future
+        job.add(future)
+        if isinstance(function, WholeJob):
+            job.whole_call = future
+            if self.lacks_threads:
+                # Give up waiting for a thread. Cancelling has no effect once the call has begun.
+                asyncio.get_running_loop().call_later(_THREAD_WAIT_S, future.cancel)
         return future

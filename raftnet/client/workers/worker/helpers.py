@@ -1,4 +1,4 @@
-"""The threads and processes that a stopped job may have left running."""
+"""Detects and ends *helpers*: the threads and processes that a stopped job has left running."""
 
 import os
 import threading
@@ -10,19 +10,24 @@ from raftnet.client.workers.worker.isolation import flush_output
 EXECUTOR = "asyncio"        # the prefix of the default executor's thread names
 
 
-def has_new_threads(earlier: list[threading.Thread]) -> bool:
-    """Return whether a thread has been started that may belong to a job."""
-    return any(not thread.name.startswith((EXECUTOR, reporting.THREAD))
-               for thread in set(threading.enumerate()).difference(earlier))
+def has_new_threads(earlier_threads: list[threading.Thread]) -> bool:
+    """Return whether a thread that may belong to a job is running, apart from `earlier_threads`."""
+    new_threads = set(threading.enumerate()).difference(earlier_threads)
+    worker_prefixes = (EXECUTOR, reporting.THREAD)
+    return any(not thread.name.startswith(worker_prefixes) for thread in new_threads)
 
 
 def has_processes() -> bool:
-    """Return whether this process has descendants, or cannot tell."""
-    return session_members(os.getpid()) != {os.getpid()}
+    """Return whether this process has descendants. True if the platform cannot tell."""
+    pid = os.getpid()
+    return session_members(pid) != {pid}
 
 
 def end_all() -> None:
-    """Exit, to end the threads and processes of a cancelled job. The pool kills the processes, and
-    only then removes the job's message."""
+    """Exit this process at once, to end the helpers of a cancelled job.
+
+    The threads end with the process. The pool kills the remaining processes, and only then removes
+    the job's message.
+    """
     flush_output()
     os._exit(0)

@@ -1,4 +1,7 @@
-"""Finds out which job has started an asyncio task, a thread or a process, if jobs share a worker.
+"""Finds out which job has started an asyncio task, a thread or a process.
+
+Jobs that run on the event loop may share their worker process. When one of them is stopped, the
+worker must wait for the work that this job *owns*, and not for the work of its neighbours.
 """
 
 import asyncio
@@ -12,73 +15,95 @@ from typing import Any
 
 from raftnet.client.workers.worker import helpers
 
+# The audit events that announce the start of a process.
 _PROCESS_EVENTS = {"subprocess.Popen", "os.fork", "os.forkpty", "os.posix_spawn", "os.system"}
 
 
 class Job:
     """The tasks, executor calls, threads and processes that one job has started."""
 
-    whole_call: Future[Any] | None = None       # if the job itself runs in a thread
+    # The executor call that runs the job itself, if the job is a plain function in a thread.
+    whole_call: Future[Any] | None = None
 
     def __init__(self, delivery: int) -> None:
         self.delivery = delivery
-        self.futures: set[asyncio.Future[Any] | Future[Any]] = set()
-        self.has_processes = False
+        self.futures: set[asyncio.Future[Any] | Future[Any]] = set()    # unfinished tasks and calls
+        self.has_started_process = False
 
     def add(self, future: "asyncio.Future[Any] | Future[Any]") -> None:
+        """Count a task or an executor call as this job's until it is done."""
         self.futures.add(future)
         future.add_done_callback(self.futures.discard)
 
     def is_active(self) -> bool:
-        """Return whether any of them may still be running."""
-        return (bool(self.futures) or self._has_threads()
-                or self.has_processes and helpers.has_processes())
+        """Return whether anything that the job has started may still be running."""
+        if self.futures or self._has_busy_threads():
+            return True
+        # Processes are not tracked one by one, so any process of the worker may be this job's.
+        return self.has_started_process and helpers.has_processes()
 
-    def _has_threads(self) -> bool:
-        return any(_owners.get(thread) is self and not _is_idle_in_executor(thread)
-                   for thread in threading.enumerate())
+    def _has_busy_threads(self) -> bool:
+        for thread in threading.enumerate():
+            if _thread_owners.get(thread) is self and not _is_idle_in_executor(thread):
+                return True
+        return False
 
 
+# The job that runs in this context. Tasks and `asyncio.to_thread` inherit it, but new threads
+# may not.
 current = contextvars.ContextVar[Job | None]("raftnet job", default=None)
-_owners = weakref.WeakKeyDictionary[threading.Thread, Job]()
+_thread_owners = weakref.WeakKeyDictionary[threading.Thread, Job]()
 
 
 def start_tracking() -> None:
-    """Note the threads and processes that jobs start from now on. Threads need a wrapper, because
-    Python 3.11 has no audit event for them."""
-    start = threading.Thread.start
+    """From now on, record the threads and processes that jobs start.
 
-    @functools.wraps(start)
+    Processes are seen by an audit hook. Threads need a wrapper, because Python 3.11 has no audit
+    event for them.
+    """
+    original_start = threading.Thread.start
+
+    @functools.wraps(original_start)
     def note_and_start(thread: threading.Thread) -> None:
         job = _calling_job()
         if job is not None and not thread.name.startswith(helpers.EXECUTOR):
-            _owners[thread] = job
-        start(thread)
+            _thread_owners[thread] = job
+        original_start(thread)
 
     threading.Thread.start = note_and_start     # type: ignore[assignment,method-assign]
     sys.addaudithook(_note_process)
 
 
 def _note_process(event: str, _: object) -> None:
-    if event in _PROCESS_EVENTS and (job := _calling_job()) is not None:
-        job.has_processes = True
+    if event not in _PROCESS_EVENTS:
+        return
+    job = _calling_job()
+    if job is not None:
+        job.has_started_process = True
 
 
 def _calling_job() -> Job | None:
-    if (job := current.get()) is not None:
+    """Return the job of the current context, or else the owner of the current thread."""
+    job = current.get()
+    if job is not None:
         return job
     # threading.current_thread() would register a thread that `threading` has not started.
     for thread in threading.enumerate():
         if thread.ident == threading.get_ident():
-            return _owners.get(thread)
+            return _thread_owners.get(thread)
     return None
 
 
 def _is_idle_in_executor(thread: threading.Thread) -> bool:
-    """A shared ThreadPoolExecutor, such as Django's, keeps the threads that a job has started."""
+    """Return whether the thread belongs to a ThreadPoolExecutor, and is waiting for a call.
+
+    A shared executor, such as Django's, keeps the threads that a job has started. The executor has
+    no public way to tell, so this reads the local variables of its `_worker` function.
+    """
     frame = sys._current_frames().get(thread.ident or 0)
     if frame is None or frame.f_globals.get("__name__") != "concurrent.futures.thread":
         return False
     waiting_calls = frame.f_locals.get("work_queue")
-    return (waiting_calls is not None and waiting_calls.empty()
-            and "work_item" not in frame.f_locals)
+    if waiting_calls is None or not waiting_calls.empty():
+        return False
+    return "work_item" not in frame.f_locals
