@@ -1,8 +1,16 @@
-"""Runner: calls the function for each message of a worker process, and reports to the pool."""
+"""Runner: calls the function for each message of a worker process, and reports to the pool.
+
+With a concurrency of 1, a plain function runs here, in the main thread. All other jobs run on the
+event loop of asyncjobs.py, which reports their start and end through the Runner. channel.py defines
+the reports and the versions of the channel.
+
+`_receive_messages`, `_call`, `_report_start` and `_finish` run for every job. As an optimisation,
+their usual paths are not split into further functions.
+"""
 
 import inspect
 import os
-import pathlib  # noqa: F401  # for ending_after, as a failed job may leave no file descriptor
+import pathlib  # noqa: F401  # ending_after needs it, and a failed job may leave no descriptor free
 import threading
 import traceback
 from collections.abc import Iterator
@@ -50,186 +58,239 @@ from raftnet.client.workers.databaselibraries import has_database_library
 from raftnet.client.workers.functions import Function
 from raftnet.client.workers.interrupting import Interrupter, interruptibly
 from raftnet.client.workers.worker import helpers, isolation
+from raftnet.client.workers.worker.signalcounter import SignalCounter
 from raftnet.wire.queueresults import Outcome
 
 if TYPE_CHECKING:
     from raftnet.client.workers.worker.asyncjobs import AsyncJobs
 
 _NAME_MAX = 100             # characters of a task's name in the log
-_USAGE_S = 5.0              # between two reports of the CPU time
-_OWN = ("raftnet.client.workers.",)
-
-
-def _is_async(function: Function, concurrency: int) -> bool:
-    """Return whether to call the function inside the event loop. A plain wrapper around an async
-    function may run a loop of its own, which is possible without concurrency."""
-    return any(map(inspect.iscoroutinefunction, (
-        function, type(function).__call__, inspect.unwrap(function) if concurrency > 1 else None)))
-
-
-def _drop_frames(error: BaseException, modules: tuple[str, ...]) -> None:
-    """Drop the frames of these modules from the start of the traceback."""
-    frames = error.__traceback__
-    while frames and f"{frames.tb_frame.f_globals.get('__name__')}.".startswith(modules):
-        frames = frames.tb_next
-    BaseException.with_traceback(error, frames)     # the exception may be immutable
-
-
-def _usage() -> Usage:
-    return Usage(sum(os.times()[:4]), clock())
+_USAGE_INTERVAL_S = 5.0     # between two reports of the CPU time
+_WORKER_MODULES = ("raftnet.client.workers.",)
 
 
 class Runner:
-    """The jobs of this process."""
+    """Runs the jobs of this process."""
 
     def __init__(self, channel: Channel, client: Client, function: Function,
                  startup: Startup) -> None:
         self._channel = channel
         self._client = client
         self._function = function
-        self._app = function if isinstance(function, Application) else None
         self._startup = startup
-        self._is_async = self._app is None and _is_async(function, startup.concurrency)
-        self._signals = isolation.SignalCounter() if startup.version > 1 else None
-        self._async_jobs: AsyncJobs | None = None
-        self._running: dict[int, LeasedMessage] = {}
+        self._pool_speaks_v3 = startup.version >= 3         # or a later version
+        self._app: Application | None = None
+        self._is_async = False      # whether the function is async; False for an app
+        if isinstance(function, Application):
+            self._app = function
+        else:
+            self._is_async = _is_async(function, startup.concurrency)
+
+        # Signals are counted only to decide on EXITED, which version 1 does not have.
+        self._signal_counter: SignalCounter | None = None
+        if startup.version >= 2:
+            self._signal_counter = SignalCounter()
+        self._async_jobs: AsyncJobs | None = None           # created when it is first needed
+        self._unfinished: dict[int, LeasedMessage] = {}     # by delivery number
         self._interrupter = Interrupter()
-        self._is_newest = startup.version > 2
-        self._measured, self._ended_at = _usage(), 0.0
+        self._usage_baseline = _read_clocks()       # the start of the period for the next Usage
+        self._last_job_ended_at = 0.0
+
         channel.on_stop = self._on_stop
         if self._app is not None:
-            self._app.event_loop = lambda: self._on_loop().loop
+            self._app.event_loop = lambda: self._get_async_jobs().loop
 
     def run(self) -> None:
+        """Send Loaded, and run jobs until the channel ends or this process must be replaced."""
         if self._is_async or self._startup.concurrency > 1:
-            jobs = self._on_loop()
+            async_jobs = self._get_async_jobs()
             self._channel.send(Loaded())
-            jobs.serve(self._app.run_async if self._app else self._function, self._receive())
+            if self._app:
+                async_jobs.serve(self._app.run_async, self._receive_messages())
+            else:
+                async_jobs.serve(self._function, self._receive_messages())
             return
+
         isolation.start_thread(self._channel.watch, ())
         self._channel.send(Loaded())
-        for message in self._receive():
+        for message in self._receive_messages():
             self._call(message)
             if message._control.was_interrupted and has_database_library():
-                return      # it may have left a transaction open; the pool starts a new process
+                return      # the job may have left a transaction open; the pool starts a new worker
 
     def close(self) -> None:
         if self._async_jobs is not None and not self._channel.is_forked:
             self._async_jobs.close()
-        if self._signals is not None:
-            self._signals.close()
+        if self._signal_counter is not None:
+            self._signal_counter.close()
 
-    def _on_loop(self) -> "AsyncJobs":
+    def _get_async_jobs(self) -> "AsyncJobs":
+        """Return the process's AsyncJobs. The first call creates it, with its event loop."""
         if self._async_jobs is None:
-            from raftnet.client.workers.worker.asyncjobs import (
-                AsyncJobs,  # slow to load
-            )
-            self._async_jobs = AsyncJobs(self._channel, self._startup, self._app is not None,
-                                         self._is_async, self._report_start, self._finish)
+            # Imported late, because asyncio is slow to load.
+            from raftnet.client.workers.worker.asyncjobs import AsyncJobs
+            self._async_jobs = AsyncJobs(
+                self._channel, self._startup, is_app=self._app is not None, is_async=self._is_async,
+                begin=self._report_start, finish=self._finish)
         return self._async_jobs
 
-    def _receive(self) -> Iterator[Any]:
+    # --- from the pool
+
+    def _receive_messages(self) -> Iterator[Any]:
+        """Yield each message from the pool, ready for its job to start. Also yield each PROBE."""
         for value in self._channel:
-            if type(value) is not tuple:
+            if type(value) is not tuple:        # only a message is a plain tuple
                 if type(value) is Aborted and self._app is not None:
                     self._app.note_aborted(*value)
                 else:
                     yield value
                 continue
+
             message = message_of(value)
+            # This lets the client find the message if the job settles it by its receipt.
             self._client._client_state.handed_over[message.id, message.delivery] = message
-            message.client, message._on_settled = self._client, self._settled
-            message._in_pool, message._control = True, Control()
-            message._control.pool_wakes_parents = self._is_newest and self._app is not None
-            if not self._running and clock() > self._ended_at + _USAGE_S:
-                self._measured = _usage()       # the idle time does not count
-            self._running[message.delivery] = message
-            if self._signals is not None:
-                message._control.has_no_signal = partial(self._signals.has_none_since,
-                                                         self._signals.count())
+            message.client = self._client
+            message._on_settled = self._report_settled
+            message._in_pool = True
+            control = Control()
+            control.pool_wakes_parents = self._pool_speaks_v3 and self._app is not None
+            message._control = control
+
+            if not self._unfinished and clock() > self._last_job_ended_at + _USAGE_INTERVAL_S:
+                self._usage_baseline = _read_clocks()       # a long idle time does not count
+            self._unfinished[message.delivery] = message
+            counter = self._signal_counter
+            if counter is not None:
+                control.has_no_signal = partial(counter.has_none_since, counter.count())
             yield message
 
     def _on_stop(self, stop: Stop) -> None:
-        if (message := self._running.get(stop.delivery)) is None:
+        """Pass the pool's stop request to its job. This runs in the thread that reads the Stop."""
+        message = self._unfinished.get(stop.delivery)
+        if message is None:
             return
         if stop.cause is Cause.LOST:
-            message.lost |= not message.settled
-        elif stop.cause is not Cause.TIME_LIMIT:
+            if not message.settled:
+                message.lost = True
+        elif stop.cause is Cause.TIME_LIMIT:
+            # Only a job on the event loop can be cancelled. Otherwise the pool kills the process.
+            if self._async_jobs is not None:
+                self._async_jobs.expire(stop.delivery)
+        else:
             message._control.stop(stop.cause)
-        elif self._async_jobs is not None:      # else the process is being killed
-            self._async_jobs.expire(stop.delivery)
+
+    # --- running a job in the main thread
+
+    def _call(self, message: LeasedMessage) -> None:
+        """Run one job in the main thread, and report its start and its end."""
+        control = message._control
+        self._interrupter.begin(control)
+        self._report_start(STARTED, message)
+        outages.begin_job(message)
+        earlier_threads = threading.enumerate()
+        try:
+            if self._app:       # an app calls `interruptibly` itself, around the task's function
+                value = self._function(message)
+            else:
+                value = interruptibly(self._function, message)
+        except BaseException as error:  # noqa: BLE001  # sys.exit() must not end the process
+            self._interrupter.end(control)
+            if Cause.CANCELLED in control.causes and not self._channel.is_forked:
+                _exit_if_helpers_remain(earlier_threads)
+            self._finish(message, value=None, error=error)
+            return
+
+        self._interrupter.end(control)
+        if inspect.iscoroutine(value):
+            self._get_async_jobs().run_one(message, value)
+        else:
+            self._finish(message, value, error=None)
+
+    # --- to the pool
 
     def _report_start(self, kind: int, message: LeasedMessage) -> float | None:
-        """Report that a job starts, and return its time limit."""
+        """Report a job's start as STARTED or STARTED_ASYNC, and return the job's time limit."""
         if self._app is None or self._startup.version == 1:
             self._channel.send((kind, message.delivery))
             return self._startup.time_limit_s
+
         name, policy = self._app.describe(message)
         name = name[:_NAME_MAX]
+        if not name.isprintable():
+            escaped_name = ascii(name)[1:-1]        # without the quotes
+            name = escaped_name[:_NAME_MAX]
+
         limit_s = policy.time_limit_s or self._startup.time_limit_s
         if policy.call_limit_s:
-            limit_s = min(policy.call_limit_s, limit_s or policy.call_limit_s)
-        more = policy[:FOR_POOL] if policy != DEFAULT_POLICY and self._is_newest else ()
-        self._channel.send((kind, message.delivery, name if name.isprintable()
-                            else ascii(name)[1:-1][:_NAME_MAX], limit_s, *more))
+            if limit_s:
+                limit_s = min(policy.call_limit_s, limit_s)
+            else:
+                limit_s = policy.call_limit_s
+
+        if policy != DEFAULT_POLICY and self._pool_speaks_v3:
+            self._channel.send((kind, message.delivery, name, limit_s, *policy[:FOR_POOL]))
+        else:
+            self._channel.send((kind, message.delivery, name, limit_s))
         return limit_s
 
-    def _call(self, message: LeasedMessage) -> None:
-        self._interrupter.begin(control := message._control)
-        self._report_start(STARTED, message)
-        outages.begin_job(message)
-        threads = threading.enumerate()
-        try:
-            found = self._function(message) if self._app else interruptibly(self._function, message)
-        except BaseException as error:  # noqa: BLE001  # sys.exit() must not end the process
-            self._interrupter.end(control)
-            if Cause.CANCELLED in control.causes and not self._channel.is_forked and (
-                    helpers.has_new_threads(threads) or helpers.has_processes()):
-                helpers.end_all()
-            self._finish(message, None, error)
-            return
-        self._interrupter.end(control)
-        if inspect.iscoroutine(found):
-            self._on_loop().run_one(message, found)
-        else:
-            self._finish(message, found, None)
-
-    def _settled(self, message: LeasedMessage) -> None:
-        self._channel.send(Settled(message.delivery, message._ending or ACK,
-                                   Outcome.STALE if message._outcome is None else message._outcome))
+    def _report_settled(self, message: LeasedMessage) -> None:
+        """Report that a job has settled its message itself."""
+        ending = message._ending or ACK
+        outcome = message._outcome
+        if outcome is None:
+            outcome = Outcome.STALE
+        self._channel.send(Settled(message.delivery, ending, outcome))
 
     def _finish(self, message: LeasedMessage, value: object, error: BaseException | None) -> None:
-        """Report the end of a job, which returned `value` or raised `error`."""
+        """Report the end of a job, which has returned `value` or raised `error`."""
         if self._channel.is_forked:     # the job's child ends as it would without a pool
             raise error or SystemExit
         isolation.flush_output()
-        control = self._running.pop(message.delivery)._control
-        self._ended_at = clock()
-        if self._ended_at > self._measured.wall_s + _USAGE_S and self._is_newest:
-            before, self._measured = self._measured, _usage()
-            self._channel.send(Usage(self._measured.cpu_s - before.cpu_s,
-                                     self._measured.wall_s - before.wall_s))
-        is_late = Cause.TIME_LIMIT in control.causes
-        if error is None and not is_late:
-            # If the lease's reply did not say whether it is a job, the cluster decides.
-            result = JobResult.of(value) if value is not None and message._keep_ms != 0 else None
-            if not (result or control.is_child):
-                self._channel.send((SUCCEEDED, message.delivery))
-            elif self._is_newest:
-                self._channel.send((SUCCEEDED, message.delivery, control.is_child, *(result or ())))
-            else:
-                self._channel.send(Finished(message.delivery, ACK, "", result))
-        elif not is_late and is_clean_exit(error) and self._signals and control.has_no_signal():
-            self._channel.send((EXITED, message.delivery))
-        else:
-            report = self._failure(message, error)
-            if self._app is not None and control.forced is Cause.TIME_LIMIT:
-                self._app.note_aborted(self._app.describe(message)[0], message.id, message.queue,
-                                       message.deliveries, report.ending.reason)
-            self._send_failure(report)
+        control = self._unfinished.pop(message.delivery)._control
+        self._last_job_ended_at = clock()
+        is_usage_due = self._last_job_ended_at > self._usage_baseline.wall_s + _USAGE_INTERVAL_S
+        if is_usage_due and self._pool_speaks_v3:
+            self._report_usage()
 
-    def _send_failure(self, report: Failed) -> None:
-        """Send the report in a form that the pool's version understands."""
+        if Cause.TIME_LIMIT in control.causes:      # a failure, even if the job has returned
+            self._report_failure(message, error)
+            return
+        if error is not None:
+            counts_signals = self._signal_counter is not None
+            if is_clean_exit(error) and counts_signals and control.has_no_signal():
+                self._channel.send((EXITED, message.delivery))
+            else:
+                self._report_failure(message, error)
+            return
+
+        # `_keep_ms` is 0 if the producer wants no result. It is None if the lease's reply did not
+        # say. The result is then sent, and the cluster decides.
+        result = None
+        if value is not None and message._keep_ms != 0:
+            result = JobResult.of(value)
+        if result is None and not control.is_child:
+            self._channel.send((SUCCEEDED, message.delivery))
+        elif self._pool_speaks_v3:
+            result_fields = result or ()
+            self._channel.send((SUCCEEDED, message.delivery, control.is_child, *result_fields))
+        else:
+            self._channel.send(Finished(message.delivery, ACK, trace="", result=result))
+
+    def _report_usage(self) -> None:
+        """Report the CPU time since the baseline, and start a new period."""
+        start = self._usage_baseline
+        end = _read_clocks()
+        self._usage_baseline = end
+        self._channel.send(Usage(end.cpu_s - start.cpu_s, end.wall_s - start.wall_s))
+
+    def _report_failure(self, message: LeasedMessage, error: BaseException | None) -> None:
+        """Report a failed job, in a form that the pool's version understands."""
+        report = self._describe_failure(message, error)
+        if self._app is not None and message._control.forced is Cause.TIME_LIMIT:
+            task_name, _ = self._app.describe(message)
+            self._app.note_aborted(task_name, message.id, message.queue, message.deliveries,
+                                   report.ending.reason)
+
         if self._startup.version >= 4:
             self._channel.send(report)
         elif self._startup.version == 3 and report.is_retry:
@@ -237,19 +298,70 @@ class Runner:
         else:
             self._channel.send(Finished(report.delivery, report.ending, report.trace))
 
-    def _failure(self, message: LeasedMessage, error: BaseException | None) -> Failed:
+    def _describe_failure(self, message: LeasedMessage, error: BaseException | None) -> Failed:
+        """Return the report for a failed job. `error` is None if the job returned too late."""
         control = message._control
         if error is None:
-            return Failed(message.delivery, control.cause, control.ending(message, None), "", False)
-        _drop_frames(error, _OWN if self._app else TASK_CALLERS)
+            return Failed(message.delivery, control.cause, control.ending(message, error=None),
+                          trace="", is_retry=False)
+
+        # The ending's reason names the line that raised. For an app, the frames of raftnet.tasks
+        # are dropped only afterwards, because `ending_after` recognises a task by them.
+        if self._app:
+            _drop_frames(error, _WORKER_MODULES)
+        else:
+            _drop_frames(error, TASK_CALLERS)
         ending = control.ending(message, error)
         _drop_frames(error, TASK_CALLERS)
-        if type(error).__name__ == "BdbQuit":
-            warn(isolation.DEBUGGING)
+
+        error_name = type(error).__name__
+        if error_name == "BdbQuit":     # the job has started pdb, which found no input
+            warn(isolation.DEBUGGING_ADVICE)
+
         if ending == CANCELLED or control.ending_without_start:
-            has_trace = "Cancelled" not in type(error).__name__
+            # Cancelled and CancelledError are expected here, so they need no traceback.
+            has_trace = "Cancelled" not in error_name
         else:
             has_trace = has_failed(error) and ending.verb != "release"
-        is_retry = has_trace and is_request(error)
-        trace = "".join(traceback.format_exception(error)) if has_trace else ""
+        is_retry = False
+        trace = ""
+        if has_trace:
+            is_retry = is_request(error)
+            trace = "".join(traceback.format_exception(error))
         return Failed(message.delivery, control.cause, ending, trace, is_retry)
+
+
+def _is_async(function: Function, concurrency: int) -> bool:
+    """Return whether to call the function inside the event loop.
+
+    A plain wrapper around an async function counts as async only with concurrency. Without
+    concurrency it is called outside the loop, because it may run a loop of its own.
+    """
+    candidates = [function, type(function).__call__]
+    if concurrency > 1:
+        candidates.append(inspect.unwrap(function))
+    return any(inspect.iscoroutinefunction(candidate) for candidate in candidates)
+
+
+def _exit_if_helpers_remain(earlier_threads: list[threading.Thread]) -> None:
+    """End this process if a cancelled job may have left a thread or a process running."""
+    if helpers.has_new_threads(earlier_threads) or helpers.has_processes():
+        helpers.end_all()
+
+
+def _drop_frames(error: BaseException, module_prefixes: tuple[str, ...]) -> None:
+    """Drop the frames of these modules from the start of the exception's traceback."""
+    entry = error.__traceback__
+    while entry is not None:
+        module_name = entry.tb_frame.f_globals.get("__name__")
+        if not f"{module_name}.".startswith(module_prefixes):
+            break
+        entry = entry.tb_next
+    BaseException.with_traceback(error, entry)      # an assignment fails if `error` is immutable
+
+
+def _read_clocks() -> Usage:
+    """Return the CPU time that this process and its children have used, and the current time."""
+    times = os.times()
+    cpu_s = sum((times.user, times.system, times.children_user, times.children_system))
+    return Usage(cpu_s, wall_s=clock())
