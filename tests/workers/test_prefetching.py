@@ -23,7 +23,8 @@ class Pool:
 
     def __init__(self, limited="", size=0, **durations_s):
         self.limited, self.durations_s, self._body = limited, durations_s, bytes(size)
-        self.core = PoolCore(Settings(list(durations_s), 2, 1, 1, 30, None, False, 8, adapts=True),
+        self.core = PoolCore(Settings(list(durations_s), 2, 1, 1, 30, None, False, 8,
+                                      auto_prefetch=True),
                              SimpleNamespace(is_sharded=False, shard_of=lambda _: 0))
         self._clock, self._ids, self.done = Clock(), itertools.count(1), Counter()
         for _ in range(2):
@@ -135,9 +136,10 @@ class WithCluster(BrokerCase):
         self.assertEqual(sum(waits), 60 + 60)
 
     def test_advice_fits_the_jobs(self):
-        for processes, threads, adapts, job_s, cpu_share, expected in (
+        for processes, threads, auto_prefetch, job_s, cpu_share, expected in (
                 (4, 1, False, 0.001, 0.1, "--prefetch auto"), (4, 1, True, 0.001, 0.1, "machine"),
                 (4, 20, False, 0.05, 0.1, "--concurrency 80"), (4, 1, True, 1, 1, "--processes 8"),
                 (32, 1, False, 1, 0.25, "machine")):
-            settings = Settings([], processes, threads, 1, 30, None, False, 8, adapts=adapts)
+            settings = Settings([], processes, threads, 1, 30, None, False, 8,
+                                auto_prefetch=auto_prefetch)
             self.assertIn(expected, advice.advice(settings, job_s, cpu_share, 8))

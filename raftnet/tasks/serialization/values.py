@@ -3,8 +3,8 @@
 `encode` also reads what it wrote and compares the result, so no writer needs to know all the ways
 in which a value could change.
 
-The parameter `what` names the value in errors, as in "the argument 'id' of send_mail". A *note* has
-the facts that the JSON omits (`notes.py`).
+The parameter `subject` names the value in errors, as in "the argument 'id' of send_mail". A *note*
+has the facts that the JSON omits (`notes.py`).
 """
 
 import json
@@ -53,18 +53,18 @@ READING_STORED = Mode(writing=False, skips_unknown=True)
 ValueConverter = abc.Callable[[Any, Note | None], Any]
 
 
-def encode(value: Any, annotation: Any, what: str, note: Note | None = None) -> Any:
+def encode(value: Any, annotation: Any, subject: str, note: Note | None = None) -> Any:
     """Return the value as new plain JSON, and add the facts that the JSON omits to `note`.
 
     Raises TypeError unless `decode` would restore the value from the JSON and the note.
     """
-    return value_converter(annotation, what, WRITING)(value, note)
+    return value_converter(annotation, subject, WRITING)(value, note)
 
 
-def decode(data: Any, annotation: Any, what: str, note: Note | None = None,
+def decode(data: Any, annotation: Any, subject: str, note: Note | None = None,
            mode: Mode = READING) -> Any:
     """Return the new value that the JSON stands for. Raises TypeError if the JSON does not fit."""
-    return value_converter(annotation, what, mode)(data, note)
+    return value_converter(annotation, subject, mode)(data, note)
 
 
 def add_handle(kind: type, write: abc.Callable[[Any], Any], read: abc.Callable[[Any], Any]) -> None:
@@ -76,7 +76,7 @@ def add_handle(kind: type, write: abc.Callable[[Any], Any], read: abc.Callable[[
     FORMS[kind] = Form(write, read, json_types=dict, expected="")
 
 
-def value_converter(annotation: Any, what: str, mode: Mode,
+def value_converter(annotation: Any, subject: str, mode: Mode,
                     default: Any = converters.NO_DEFAULT) -> ValueConverter:
     """Return a function that does the work of `encode` or `decode`, as the mode says."""
     convert = converters.for_parameter(annotation, mode, default)
@@ -107,7 +107,7 @@ def value_converter(annotation: Any, what: str, mode: Mode,
                 return convert(value, place)
             return convert_with_note(value, place, note)
         except Exception as error:      # noqa: BLE001  # user code may raise anything
-            raise as_misfit(value, place, error).as_type_error(what) from None
+            raise as_misfit(value, place, error).as_type_error(subject) from None
 
     return convert_whole
 
@@ -124,13 +124,13 @@ def _check_round_trip(sent: Any, received: Any, place: Place) -> Note:
 # --- values whose annotation the sender does not know
 
 
-def encode_by_class(value: Any, what: str) -> tuple[Any, Note]:
+def encode_by_class(value: Any, subject: str) -> tuple[Any, Note]:
     """Return the JSON and the note of a value, with the class of each part as its annotation."""
     place = (Conversion(), 0, None, None)
     try:
         return stackroom.call_with_room(_write_by_class, value, place)
     except Exception as error:      # noqa: BLE001  # user code may raise anything
-        raise as_misfit(value, place, error).as_type_error(what) from None
+        raise as_misfit(value, place, error).as_type_error(subject) from None
 
 
 def _write_by_class(value: Any, place: Place) -> tuple[Any, Note]:

@@ -38,7 +38,7 @@ class World:
             self.queues, chance.randint(1, 3), chance.choice([1, 1, 4]), chance.choice([1, 1, 6]),
             LEASE_S, chance.choice([None, 2.0]), chance.random() < 0.5, GRACE_S), self._network)
         if seed % 4 == 2:       # these seeds also have longer backlogs of mostly quick jobs
-            self.core.settings.adapts, self.core.settings.prefetch = True, 1
+            self.core.settings.auto_prefetch, self.core.settings.prefetch = True, 1
             self.durations_s += [0.001] * 40
         self._broker = Broker(self.core, self._network, self.checks, lambda: self.clock.now)
         self._jobs_max = chance.choice([math.inf, math.inf, 3])
@@ -126,7 +126,7 @@ class World:
         self._network.is_lossy = False
 
     def _submit(self):
-        most = 80 if self.core.settings.adapts else 8
+        most = 80 if self.core.settings.auto_prefetch else 8
         for queue in self.chance.choices(self.queues, k=self.chance.randint(1, most)):
             self.checks.submitted.append(self.store.queue(queue).submit(
                 "", group=self.chance.choice([None, None, "g"])))

@@ -110,7 +110,7 @@ class PoolCore:
             goes_to_shard = not isinstance(settle.route, str)
             if goes_to_shard:
                 settle.leases = self.leasing.replace(settle.jobs, self.capacity())
-                if self.settings.adapts and not self.is_stopping:
+                if self.settings.auto_prefetch and not self.is_stopping:
                     queues = self.leasing.queues_with_backlog(settle.jobs)
                     settle.leases += self.prefetching.lease_extras(settle, queues, now)
             self._outbox.append(settle)
@@ -317,7 +317,7 @@ class PoolCore:
         job.duration_s = now - job.started
         self.ended += 1
         self.busy_s += job.duration_s
-        if self.settings.adapts:
+        if self.settings.auto_prefetch:
             self.prefetching.finished(job, now)
 
         if job.is_cancelled and ending != ACK:

@@ -53,7 +53,7 @@ class Settings:
     time_limit_s: float | None
     burst: bool             # whether the pool exits when there is nothing to do
     grace_s: float          # the time that a cancelled job gets to stop
-    adapts: bool = field(default=False, kw_only=True)       # --prefetch auto
+    auto_prefetch: bool = field(default=False, kw_only=True)       # --prefetch auto
 
 
 class Shards(Protocol):

@@ -71,7 +71,7 @@ class WorkerPool:
             processes=_checked_count(processes, "processes", PROCESSES_MAX),
             concurrency=_checked_count(concurrency, "concurrency", CONCURRENCY_MAX),
             prefetch=_checked_prefetch(prefetch),
-            adapts=prefetch == "auto",
+            auto_prefetch=prefetch == "auto",
             lease_s=bounded_milliseconds(lease_s, "lease_s", "lease_ms_max") / 1000,
             grace_s=_checked_grace(grace_s),
             time_limit_s=_checked_limit(time_limit_s, "time_limit_s"),

@@ -28,7 +28,7 @@ def advice(settings: Settings, job_s: float, cpu_share: float, cores: int) -> st
     and `cpu_share` is the share of a core that each of its processes uses."""
     processes = settings.processes
     if job_s < _SHORT_JOB_S:
-        if settings.prefetch == 1 and not settings.adapts:
+        if settings.prefetch == 1 and not settings.auto_prefetch:
             return "its jobs are very short: try --prefetch auto"
     elif cpu_share * processes < _WAITING_SHARE * min(processes, cores):
         if settings.concurrency < _CONCURRENCY_MAX:
