@@ -27,7 +27,6 @@ from raftnet.tasks.calls import Call, read_body
 from raftnet.tasks.connection import Connection
 from raftnet.tasks.delivery.deployment import Deployment
 from raftnet.tasks.integrations import databases, projects
-from raftnet.tasks.integrations.delivery import Delivery
 from raftnet.tasks.integrations.djangoapi import (
     BaseTaskBackend,
     base,
@@ -35,6 +34,7 @@ from raftnet.tasks.integrations.djangoapi import (
     signals,
     task_backends,
 )
+from raftnet.tasks.integrations.djangorun import DjangoRun
 from raftnet.tasks.integrations.records import (
     Record,
     Status,
@@ -391,7 +391,7 @@ class _DjangoApp(App):
             return builtin.unable_run(message, body, self, error).call()
         databases.close_old()
         try:
-            Delivery(message, body, self, backend).run()
+            DjangoRun(message, body, self, backend).run()
         finally:
             # The receivers of task_finished may have used a connection after the Run's clean-up.
             databases.close_old()

@@ -68,7 +68,7 @@ class FiguresTest(unittest.IsolatedAsyncioTestCase):
 
     async def test_occasional_failures_and_retries_are_no_finding(self):
         self.end(4, "OSError")
-        self.end(100, "later", task="poll", is_requested=True)
+        self.end(100, "later", task="poll", chose_ending=True)
         for _ in range(60):
             await self.run_for(2)
             self.assertEqual(self.findings(), "")

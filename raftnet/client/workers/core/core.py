@@ -263,7 +263,7 @@ class PoolCore:
         the traceback of a failure. `has_exited` means that the function has called sys.exit(0).
         """
         job.trace = trace
-        job.is_requested = not trace and cause is not Cause.TIME_LIMIT and ending.verb != "release"
+        job.chose_ending = not trace and cause is not Cause.TIME_LIMIT and ending.verb != "release"
 
         # A job that was told to stop may have exited for that reason, with its work incomplete.
         was_told_to_stop = self.is_stopping or job.is_cancelled

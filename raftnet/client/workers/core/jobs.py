@@ -108,7 +108,7 @@ class Job:
     # Why the job has this ending, if the pool knows. The cause is no field of Ending, because
     # batches are grouped by their endings, and pools of earlier releases unpickle that class.
     cause: Cause | None = None
-    is_requested: bool = False          # the function chose the ending, for example with Retry
+    chose_ending: bool = False          # the function chose the ending, for example with Retry
     result: JobResult | None = None
     is_child: bool = False              # a child of a gather; the pool may have to wake its parent
     trace: str = ""                     # the traceback of the function's exception

@@ -153,7 +153,7 @@ class Driver:
                                cause=Cause.RAISED)
             is_retry = type(report) is channel.Retried
         if is_retry:
-            job.is_requested = True
+            job.chose_ending = True
         if job.trace and self._stores_tracebacks:
             self._tracebacks.add(job)
 

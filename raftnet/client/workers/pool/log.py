@@ -85,7 +85,7 @@ class PoolLog:
         if outcome == "retry":
             fields["retry_in_s"] = delay_s
             text = _retry_text(delay_s, is_counted=job.ending.verb != "release")
-            is_expected = job.is_requested
+            is_expected = job.chose_ending
         if reason and outcome != "cancelled":
             fields["reason"] = reason
             text += ": " + " ".join(reason.split())

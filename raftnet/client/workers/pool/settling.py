@@ -137,7 +137,7 @@ class Settler:
         back, and any other job gets a failure as its result."""
         if job.is_child:
             job.result = None
-            job.is_requested = False
+            job.chose_ending = False
             job.cause = Cause.UNABLE
             job.ending = job.ending_for(job.cause, error.with_traceback(None))
             await self._give_back(job.ending, [job])

@@ -48,7 +48,7 @@ def outcome_of(job: Job) -> str:
     if verb == "nack":
         if job.cause in _SHUTDOWNS:
             return "interrupted"
-        if job.is_requested:
+        if job.chose_ending:
             return "retry"
     # A release with a traceback is a failure: the worker could not start the job.
     if verb == "release" and not job.trace:

@@ -47,7 +47,7 @@ class _BadResult(TaskError):
     """The task has finished, but its return value cannot be stored."""
 
 
-class Delivery:
+class DjangoRun:
     """One run of a message. It keeps the record, sends the signals, and settles a failure."""
 
     def __init__(self, message: LeasedMessage, body: dict[str, Any], app: Owner,
