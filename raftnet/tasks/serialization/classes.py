@@ -23,7 +23,7 @@ from raftnet.tasks.serialization.conversion import (
     mismatch,
 )
 from raftnet.tasks.serialization.plainjson import as_builtin, convert_untyped
-from raftnet.tasks.serialization.scalars import Form, Number, whole_number
+from raftnet.tasks.serialization.scalars import Form, JsonNumber, whole_number
 
 # The classes of JSON's own single values, with their descriptions for errors.
 PLAIN: dict[type, str] = {
@@ -32,10 +32,14 @@ PLAIN: dict[type, str] = {
 
 
 def plain_converter(kind: type, mode: Mode) -> Convert:
-    """Return the converter of a class in PLAIN."""
+    """Return the converter of a class in PLAIN.
+
+    By the extended rules, it also writes a similar value, such as a StrEnum for a str, and reads a
+    number such as 2.0 as an int.
+    """
     accepted: tuple[type, ...] = (kind,)
     if kind is float:
-        accepted = (float, int, Number)
+        accepted = (float, int, JsonNumber)
     if kind is NoneType:
         expected = "None"
         advice = "use None"
@@ -74,6 +78,7 @@ def form_converter(kind: type, mode: Mode, form: Form, inner: Convert = convert_
 
 
 def _form_writer(kind: type, mode: Mode, form: Form, inner: Convert) -> Convert:
+    """Return a writer of `kind`. The extended rules add its subclasses and `form.similar`."""
     exact_class = kind
     if kind is Path:
         exact_class = type(Path())      # PosixPath or WindowsPath
@@ -93,6 +98,7 @@ def _form_writer(kind: type, mode: Mode, form: Form, inner: Convert) -> Convert:
 
 
 def _form_reader(kind: type, mode: Mode, form: Form, inner: Convert) -> Convert:
+    """Return a reader of raftnet's own form. The extended rules fall back on foreign forms."""
     advice = "correct it"
     if form.expected:
         advice = f"send {form.expected}"
@@ -126,6 +132,7 @@ def subclass_form(kind: Any, base: Any, args: tuple[Any, ...]) -> Form:
     def from_base(base_value: Any) -> Any:
         if kind is not defaultdict:
             return kind(base_value)
+        # JSON has no factory, so use the class of the values: list for defaultdict[str, list[int]].
         default_factory = None
         if args:
             value_annotation = args[-1]
@@ -152,7 +159,7 @@ def model_converter(kind: Any, mode: Mode) -> Convert:
     """Return the converter of a class that has the methods `model_dump` and `model_validate`."""
     if not hasattr(kind, "model_validate_json"):
         return form_converter(kind, mode, _model_lookalike_form(kind))
-    # An instance of Page may be passed for Page[int].
+    # If the class is a generic model such as Page[int], also accept an instance of plain Page.
     generic_class = getattr(kind, "__pydantic_generic_metadata__", {}).get("origin") or ()
     form = Form(unchanged, unchanged, json_types=object, expected="", similar=generic_class)
     if mode.writing:

@@ -82,7 +82,7 @@ def mapping_converter(annotated: type, convert_key: Convert, convert_value: Conv
 
 
 def key_writer(write: Convert) -> Convert:
-    """Return a writer of keys. If a key's JSON is not a string, the key becomes the JSON's text."""
+    """Return a writer of a dict's keys, which must be strings in JSON: the key 1 becomes "1"."""
     def write_key(key: Any, place: Place) -> str:
         data = write(key, place)
         if type(data) is str:
@@ -93,7 +93,7 @@ def key_writer(write: Convert) -> Convert:
 
 
 def key_reader(readers: list[Convert]) -> Convert:
-    """Return a reader of keys. Each reader is tried on the string, and then on its parsed JSON."""
+    """Return a reader of a dict's keys. For the key "1", each reader tries "1", and then 1."""
     options: list[Convert] = []
     for read in readers:
         options.append(read)
@@ -110,7 +110,10 @@ def _read_parsed_key(read: Convert, key: str, place: Place) -> Any:
 
 
 def _read_foreign_empty(kind: type, data: Any) -> Any:
-    """Read any empty value. Go writes null for it, and PHP and Lua do not tell [] from {}."""
+    """Read null, [] or {} as an empty `kind`.
+
+    Go writes null for a nil slice or map, and PHP and Lua do not tell [] from {}.
+    """
     if data not in (None, [], {}):
         raise ValueError("it is not empty")
     return kind()

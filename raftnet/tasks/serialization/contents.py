@@ -44,6 +44,7 @@ def fields_of(value: Any) -> dict[str, Any]:
     """Return the fields of a model or dataclass by name. Other values have no fields."""
     layout = layout_of(value.__class__)
     if layout.is_model:
+        # __pydantic_extra__ has the undeclared fields of a model with extra="allow".
         return vars(value) | (value.__pydantic_extra__ or {})
     if layout.dataclass_fields:
         return {name: getattr(value, name, None) for name in layout.dataclass_fields}

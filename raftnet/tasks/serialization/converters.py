@@ -31,7 +31,7 @@ from raftnet.tasks.serialization import (
 from raftnet.tasks.serialization.classes import PLAIN, form_converter, plain_converter
 from raftnet.tasks.serialization.conversion import Convert, Misfit, Mode, Place, show
 from raftnet.tasks.serialization.plainjson import convert_untyped
-from raftnet.tasks.serialization.scalars import FORMS, Form, Number, extended_form
+from raftnet.tasks.serialization.scalars import FORMS, Form, JsonNumber, extended_form
 
 NO_DEFAULT: Any = ...
 # The names of the annotations that only add information to their first argument.
@@ -65,11 +65,15 @@ class Unsupported:
 
 
 def for_parameter(annotation: Any, mode: Mode, default: Any) -> Convert:
-    """Return the converter of a parameter or field. `name: str = None` also accepts None."""
+    """Return the converter of a parameter or field.
+
+    If its default is None, as in `name: str = None`, the extended rules also accept None.
+    """
     convert_value = for_annotation(annotation, mode)
     if default is not None or not mode.extended or convert_value is convert_untyped:
         return convert_value
-    # The basic rules come first, because None may be the JSON of a value, such as an enum's member.
+    # Try the annotation before plain None, because null may stand for a value such as an enum's
+    # member. Use only its basic rules, because the extended rules read null as an empty list.
     convert_none = unions.first_fit(for_annotation(annotation, mode.basic), convert_untyped)
 
     def convert(value: Any, place: Place) -> Any:
@@ -99,11 +103,12 @@ def _build_cached(annotation: Any, mode: Mode, _spelling: str | None) -> Convert
 
 
 def _build(annotation: Any, mode: Mode) -> Convert:
+    """Return a converter for the annotation, without looking it up in the cache."""
     kind = typing.get_origin(annotation) or annotation
     args = typing.get_args(annotation)
     name = getattr(kind, "__name__", "")
     if kind is Any or kind is object or isinstance(kind, str | typing.ForwardRef):
-        return convert_untyped
+        return convert_untyped      # the type is unknown, or is a name that was not resolved
     if kind is None:
         return plain_converter(NoneType, mode)
     if kind is typing.LiteralString:
@@ -116,7 +121,7 @@ def _build(annotation: Any, mode: Mode) -> Convert:
         return for_annotation(kind.__bound__ or Any, mode)
     if kind is typing.Self and mode.self_type:
         return for_annotation(mode.self_type, mode)
-    if type(kind).__name__ == "TypeAliasType":
+    if type(kind).__name__ == "TypeAliasType":      # from a statement such as `type Id = int`
         return _for_type_alias(kind, args, mode)
     if kind is typing.Union or kind is UnionType:
         return _for_union(args, mode)
@@ -163,13 +168,14 @@ def _for_extended_class(annotation: Any, kind: type, args: tuple[Any, ...],
     if kind is abc.MutableSet:
         return _for_collection(set, kind, args, mode)
     if kind.__module__ == "numbers" or kind in (abc.Hashable, SupportsInt, SupportsFloat):
+        # An abstract class stands for the plain classes that implement it, such as int and float.
         return _for_union([plain for plain in PLAIN if issubclass(plain, kind)], mode)
     return _for_subclass(kind, args, mode)
 
 
 def _convert_keeping_digits(data: Any, place: Place) -> Any:
-    """Do as `convert_untyped`, but do not turn a Number into a float."""
-    if type(data) is Number:
+    """Like `convert_untyped`, but keep a JsonNumber, so that a Decimal gets all its digits."""
+    if type(data) is JsonNumber:
         return data
     return convert_untyped(data, place)
 
@@ -215,10 +221,12 @@ def _member_converters(annotations: abc.Sequence[Any], mode: Mode) -> tuple[Conv
 
 
 def _for_literal(choices: tuple[Any, ...], mode: Mode) -> Convert:
+    """Return the converter of `Literal[*choices]`, which converts by the classes of the choices."""
     choice_classes = list(dict.fromkeys(type(choice) for choice in choices))
     options = [_for_union(choice_classes, mode)]
     if mode.extended:
-        # The union alone would read the enum's member in Literal["a", Color.RED] as a str.
+        # For Literal["a", Color.RED], the union reads "red" as a str, which is not a choice. So
+        # also try each later class by itself.
         options += [for_annotation(kind, mode) for kind in choice_classes[1:]]
     return unions.literal_converter(choices, options, mode)
 
@@ -249,15 +257,17 @@ def _for_collection(kind: type, annotated: type, args: tuple[Any, ...], mode: Mo
 
 
 def _for_mapping(annotated: type, args: tuple[Any, ...], mode: Mode) -> Convert:
+    """Return the converter of a mapping, whose keys become strings in JSON."""
     key_annotation = args[0]
     convert_key = for_annotation(key_annotation, mode)
     convert_value = for_annotation(args[-1], mode)
     convert_basic_key = for_annotation(key_annotation, mode.basic)
     if mode.writing:
         convert_key = containers.key_writer(convert_key)
-    elif isinstance(convert_basic_key, Unsupported):
+    elif isinstance(convert_basic_key, Unsupported):    # the key needs the extended rules
         convert_key = containers.key_reader([convert_key])
-    elif key_annotation is not str:
+    elif key_annotation is not str:     # a str key is read as it is
+        # As in a union, the basic rules come first.
         convert_key = containers.key_reader([convert_basic_key, convert_key])
     return containers.mapping_converter(annotated, convert_key, convert_value, mode)
 
@@ -275,7 +285,7 @@ def _for_subclass(kind: type, args: tuple[Any, ...], mode: Mode) -> Convert | No
         args = (*args, Any)
     base_annotation = base
     if args and issubclass(base, list | abc.Set | dict):
-        base_annotation = base[args]
+        base_annotation = base[args]        # deque[int] is sent as list[int]
     form = classes.subclass_form(kind, base, args)
     return form_converter(kind, mode, form, for_annotation(base_annotation, mode))
 
@@ -290,9 +300,10 @@ def _for_record(kind: type, args: tuple[Any, ...], mode: Mode) -> Convert:
         if name not in record_class.specialized_annotations:
             return _for_field(record_class, args, name, declared, mode)
 
-        # The field has a type variable that a base fills in. The basic rules ignore the base's
-        # argument, and accept any plain JSON. That stays the fallback, unless the task would get a
-        # dict in place of an instance. In that case, the fallback accepts only None.
+        # The field is inherited, like `item: T` in `class UserBox(Box[User])`. Try the filled-in
+        # type, User, first. The basic rules see only T, which accepts any plain JSON, so T is the
+        # fallback. But T would give the task a dict in place of an instance of a class like User.
+        # For such a class, the fallback is the annotation None, which accepts only None.
         specialized = record_class.specialized_annotations[name]
         preferred = _for_field(record_class, args, name, specialized, mode._replace(extended=True))
         fallback_annotation = None

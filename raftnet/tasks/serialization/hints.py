@@ -26,7 +26,10 @@ def signature_of(function: Any, **options: Any) -> inspect.Signature:
 
 def resolve(annotation: Any, module_names: dict[str, Any], owner: Any,
             problems: list[str] | None = None) -> Any:
-    """Evaluate an annotation of the function or class `owner`. Return Any if that fails."""
+    """Evaluate an annotation of the function or class `owner`. Return Any if that fails.
+
+    `module_names` are the global variables of the module that defines the owner.
+    """
     local_names = {param.__name__: param for param in getattr(owner, "__type_params__", ())}
     if isinstance(owner, type):
         # Later entries win, so a class attribute does not hide a name of the module.
@@ -36,6 +39,7 @@ def resolve(annotation: Any, module_names: dict[str, Any], owner: Any,
         holder = SimpleNamespace(__annotations__={"only": annotation})
         return typing.get_type_hints(holder, module_names, local_names, include_extras=True)["only"]
     except Exception as error:      # noqa: BLE001  # user code may raise anything
+        # A ClassVar is not a field, so it is never converted and needs no report.
         if problems is not None and "ClassVar" not in str(annotation):
             problem = f"{error!s:.200}"
             if isinstance(owner, type):
@@ -90,7 +94,8 @@ def specialized_hints(kind: type) -> dict[str, Any]:
             filled_in = substitute(annotation, base_class, typing.get_args(base))
             if filled_in != declared[name]:
                 specialized[name] = filled_in
-    # A TypedDict copies the annotations of its bases, so all its fields look like its own.
+    # Omit the fields that the class declares again. That is not possible for a TypedDict, which
+    # copies the annotations of its bases, so that all its fields look like its own.
     if is_typed_dict(kind):
         return specialized
     return {name: annotation for name, annotation in specialized.items()
@@ -98,6 +103,7 @@ def specialized_hints(kind: type) -> dict[str, Any]:
 
 
 def _own_annotations(kind: type) -> dict[str, Any]:
+    """Return the annotations in the class's own body. Strings are not evaluated."""
     options: dict[str, Any] = {}
     if _HAS_LAZY_ANNOTATIONS:
         options["format"] = _FORWARDREF_FORMAT
@@ -105,7 +111,10 @@ def _own_annotations(kind: type) -> dict[str, Any]:
 
 
 def substitute(annotation: Any, generic: Any, args: tuple[Any, ...]) -> Any:
-    """Return the annotation with the type variables of `generic` replaced by `args`."""
+    """Return the annotation with the type variables of `generic` replaced by `args`.
+
+    If Page is generic in T, `substitute(list[T], Page, (User,))` returns list[User].
+    """
     replacements = dict(zip(getattr(generic, "__parameters__", ()), args, strict=False))
     if isinstance(annotation, typing.TypeVar):
         return replacements.get(annotation, annotation)
@@ -118,7 +127,10 @@ def substitute(annotation: Any, generic: Any, args: tuple[Any, ...]) -> Any:
 
 
 def check_fields(annotation: Any, problems: list[str], skipped: abc.Iterable[type]) -> None:
-    """Add the problems of all records that an annotation leads to, except for those `skipped`."""
+    """Add to `problems` the field annotations that cannot be evaluated.
+
+    Checks every record in the annotation, and in those records' fields, unless it is `skipped`.
+    """
     annotations = [annotation]
     seen = set(skipped)
     for current in annotations:     # the list grows during the loop

@@ -50,11 +50,13 @@ def field_form(annotation: Any) -> Form | None:
         return None
     try:
         adapter = sys.modules["pydantic"].TypeAdapter(annotation)
-    except (AttributeError, TypeError, RuntimeError):
+    except (AttributeError, TypeError, RuntimeError):       # pydantic 1, or a type without a schema
         return None
-    if "import_string" in repr(adapter.core_schema):    # a message must not name code to load
+    # Refuse pydantic's ImportString, with which a message could make the worker import any module.
+    if "import_string" in repr(adapter.core_schema):
         return None
-    if adapter.core_schema["type"] == "datetime":       # pydantic's JSON omits the zone's name
+    if adapter.core_schema["type"] == "datetime":
+        # pydantic's JSON omits the zone's name, so use our own form, and let pydantic validate it.
         form = FORMS[datetime]
         return form._replace(read=lambda data: adapter.validate_python(form.read(data)),
                              similar=datetime)
@@ -114,7 +116,7 @@ def write(kind: Any, model: Any, place: Place) -> Any:
             is_complete = not _has_generated_default(received)
             if received != model:
                 note = notes.find(model, received)
-                compare(model, notes.restore(received, note), place)
+                compare(model, notes.restore(received, note), place)    # may raise Misfit
             if is_complete:
                 return data
             incomplete_dumps.append(data)
@@ -150,14 +152,16 @@ def _has_generated_default(model: Any) -> bool:
 def _candidate_dumps(model: Any) -> abc.Iterator[Any]:
     """Yield the dumps that the model's class may accept as input, the preferred dump first."""
     make_dump = functools.partial(model.model_dump, mode="json", round_trip=True)
-    # The second dump is for models whose aliases are only valid for output.
+    # First with the output aliases, and then with the field names, for a model that does not accept
+    # its output aliases as input.
     for options in ({"by_alias": True}, {}):
         dump = make_dump(**options)
         if _HAS_BACKSLASHES:
             dump = _DumpRewriter().rewrite(model, dump)
         yield dump
+    # For a model whose input aliases differ from both.
     yield _DumpRewriter(uses_input_aliases=True).rewrite(model, make_dump(by_alias=False))
-    # pydantic does not validate defaults, so it may refuse them as input, as in `name: str = None`.
+    # Without the defaults, for a model that refuses its own default, as in `name: str = None`.
     rewriter = _DumpRewriter(uses_input_aliases=True, omits_defaults=True)
     yield rewriter.rewrite(model, make_dump(by_alias=False))
 
@@ -172,7 +176,11 @@ class _DumpRewriter:
         self._omits_defaults = omits_defaults
 
     def rewrite(self, value: Any, dump: Any) -> Any:
-        """Return the new dump of a value. Parts that do not mirror the value stay as they are."""
+        """Return the new dump of a value.
+
+        A part of the dump stays as it is if its shape differs from the value's, for example because
+        a custom serializer wrote it.
+        """
         if isinstance(value, PurePath) and dump == str(value):
             return value.as_posix()
         if is_root_model(value):
@@ -190,6 +198,7 @@ class _DumpRewriter:
         return self._rewrite_fields(value, dump)
 
     def _rewrite_fields(self, value: Any, dump: dict[str, Any]) -> dict[str, Any]:
+        """Return the new dump of a model or dataclass."""
         fields = fields_of(value)
         if is_model(value):
             field_infos = getattr(type(value), "model_fields", {})
@@ -225,7 +234,8 @@ def _alias_path(alias: Any) -> list[Any]:
 def _put(container: Any, path: list[Any], item: Any) -> Any:
     """Store an item at a path of keys and indexes, and return the container.
 
-    Missing containers are created, and a list that is too short is filled with None.
+    Missing containers are created, and a list that is too short is filled with None. So
+    `_put({}, ["a", 1], 5)` returns {"a": [None, 5]}.
     """
     if not path:
         return item
@@ -246,12 +256,15 @@ def _put(container: Any, path: list[Any], item: Any) -> Any:
 
 
 def read(kind: Any, mode: Mode, data: Any, place: Place) -> Any:
-    """Return a model of the class `kind`. The extended rules also accept some foreign forms."""
+    """Return a model of the class `kind`.
+
+    If pydantic refuses the data, the extended rules repair it if possible, and try again.
+    """
     convert_untyped(data, place)        # checks JSON's limits
     try:
         model = _validate(kind, data)
     except ValueError as error:
-        if not mode.extended or not hasattr(error, "errors"):
+        if not mode.extended or not hasattr(error, "errors"):       # a ValidationError has `errors`
             raise
         repair = _repair(data, error.errors(), level=0, skips_unknown=mode.skips_unknown)
         if repair is None:
@@ -260,8 +273,9 @@ def read(kind: Any, mode: Mode, data: Any, place: Place) -> Any:
         place[CONVERSION].adaptations += adaptations
         model = _validate(kind, data)
     if has_number(data):
-        # From JSON, pydantic reads a number as a float. From Python data, it takes all the digits
-        # of a Number. So read the data in that way too, and copy the digits of the decimals.
+        # From JSON text, pydantic reads a number as a float, so a Decimal loses digits. From Python
+        # data, it takes all the digits of a JsonNumber. So read a second model in that way, and
+        # copy the digits of its decimals into the first.
         with contextlib.suppress(ValueError, TypeError):
             exact_model = kind.model_validate(copy.deepcopy(data), strict=False)
             notes.restore(model, notes.find(exact_model, model, notes.is_same_float))
@@ -269,6 +283,7 @@ def read(kind: Any, mode: Mode, data: Any, place: Place) -> Any:
 
 
 def _validate(kind: Any, data: Any) -> Any:
+    """Return the model for plain JSON, or raise pydantic's ValidationError."""
     # A strict model accepts a string for a UUID or a date only if it reads JSON text.
     return kind.model_validate_json(json.dumps(data))
 
@@ -276,12 +291,13 @@ def _validate(kind: Any, data: Any) -> Any:
 def _repair(data: Any, errors: list[Any], level: int, skips_unknown: bool) -> Fit | None:
     """Change a copy of the data so that pydantic's validation errors no longer apply.
 
+    It replaces foreign durations and empty values, and with `skips_unknown` removes unknown fields.
     Returns the number of changes and the copy, or None if an error cannot be repaired. An error's
-    "loc" is a path of keys, whose first `level` keys lead to `data`.
+    "loc" is a path such as ("lines", 0, "price"), whose first `level` keys lead to `data`.
     """
     errors_by_key = defaultdict(list)
     for error in errors:
-        if len(error["loc"]) == level:
+        if len(error["loc"]) == level:      # the error is about `data` itself
             return _replace_foreign_form(data, error["type"])
         errors_by_key[error["loc"][level]].append(error)
 
@@ -293,7 +309,8 @@ def _repair(data: Any, errors: list[Any], level: int, skips_unknown: bool) -> Fi
     if any(key in keys_of_data for key in errors_by_key):
         return _repair_parts(data, keys_of_data, errors_by_key, level, skips_unknown)
 
-    # The keys of the errors are not in the data, so they name the members of a union.
+    # The keys of the errors are not in the data. pydantic also puts the name of a union's member
+    # into the path, so try to repair the data for each member, and take the best repair.
     repairs = []
     for member_errors in errors_by_key.values():
         repair = _repair(data, member_errors, level + 1, skips_unknown)

@@ -2,7 +2,8 @@
 
 The sender reads its own JSON, and `find` describes how the result differs from the original. The
 receiver reads the same JSON, and calls `restore`. A note is a dict that follows the structure of
-the value, and is empty if nothing differs. docs/internals/details.md has the format.
+the value, and is empty if nothing differs. For example, {"fields": {"start": {"zone": "UTC"}}} says
+that the field `start` has lost the name of its zone. docs/internals/details.md has the format.
 """
 
 import base64
@@ -61,6 +62,7 @@ class _Finder:
         self._enclosing: set[int] = set()
 
     def note_of(self, sent: Any, received: Any, in_model: bool) -> Note:
+        """Return the note of one part, which includes the notes of the parts inside it."""
         if type(received) in ATOMS or sent is received or id(received) in self._enclosing:
             return {}
         if is_root_model(received):
@@ -81,17 +83,27 @@ class _Finder:
         return note
 
     def _note_of_decimal(self, sent: Decimal, received: Decimal) -> Note:
-        has_other_digits = sent.compare_total(received) != 0
+        has_other_digits = sent.compare_total(received) != 0    # unlike ==, tells 19.90 from 19.9
         if has_other_digits and self._is_same_number(sent, received):
             return {"digits": str(sent)}
         return {}
 
     def _note_of_dict(self, sent: abc.Mapping[Any, Any], received: dict[Any, Any],
                       in_model: bool) -> Note:
+        """Return the notes of a dict's keys and values, each under the label of the received key.
+
+        A key has a note if it has lost something itself, such as a datetime its zone. The notes of
+        the values are stored under "fields", like those of a model's fields.
+        """
         labels = [label(key) for key in received]
-        sent_keys: abc.Iterable[Any] = sent
-        if sent.keys() == received.keys():      # they may be in another order
+        sent_keys: abc.Iterable[Any]
+        if sent.keys() == received.keys():
+            # Pair equal keys, as their order may differ. `aligned` only reorders a set.
             sent_keys = aligned(set(sent), received)
+        else:
+            # A key has changed, such as a Decimal that was rounded to a float. Pair the keys by
+            # position, because writing and reading normally keep the order of a dict.
+            sent_keys = sent
         sent_values = map(sent.get, sent_keys)
 
         note = {}
@@ -104,9 +116,11 @@ class _Finder:
         return note
 
     def _note_of_collection(self, sent: Any, received: Any, in_model: bool) -> Note:
+        """Return the notes of the items, and whether a tuple in a model has become a list."""
         received_items = ordered(received)
         sent_items: abc.Iterable[Any] = list(aligned(sent, received_items))
         if any(item is UNMATCHED for item in sent_items):
+            # An item of a set has changed, so equality cannot pair it. Pair by sorted position.
             sent_items = ordered(sent)
         item_notes = []
         for sent_item, received_item in zip(sent_items, received_items):
@@ -150,6 +164,7 @@ class _Finder:
 
 
 def _note_of_time(sent: Any, received: datetime | time) -> Note:
+    """Return a note with the name of the sent value's zone, if the received value has lost it."""
     zone_name = _zone_name(sent)
     if zone_name and zone_name != _zone_name(received):
         return {"zone": zone_name}
@@ -157,6 +172,7 @@ def _note_of_time(sent: Any, received: datetime | time) -> Note:
 
 
 def _zone_name(value: Any) -> str | None:
+    """Return the name of the value's ZoneInfo, such as "Europe/Berlin", or None."""
     zone = getattr(value, "tzinfo", None)
     return getattr(zone, "key", None)
 
@@ -227,6 +243,7 @@ def _restore_collection(value: Any, note: Note) -> Any:
 
 
 def _restore_object(value: Any, note: Note, field_notes: Note) -> None:
+    """Restore the fields of a model or dataclass in place, and which of a model's are set."""
     fields = fields_of(value)
     is_a_model = is_model(value)
     if is_a_model:
@@ -242,11 +259,12 @@ def _restore_object(value: Any, note: Note, field_notes: Note) -> None:
             object.__setattr__(value, name, restored)
         elif name in vars(value):
             vars(value)[name] = restored
-        else:
+        else:       # a field that the model does not declare, with extra="allow"
             value.__pydantic_extra__[name] = restored
 
 
 def is_same_float(first: Decimal, second: Decimal) -> bool:
+    """Return whether the decimals differ at most in digits that a float loses."""
     return float(first) == float(second)
 
 
@@ -254,7 +272,10 @@ def is_same_float(first: Decimal, second: Decimal) -> bool:
 
 
 def label(key: Any) -> str:
-    """Return the text that stands for a dict's key or a set's item in a note."""
+    """Return the text that stands for a dict's key or a set's item in a note.
+
+    If the key has parts, each part's label follows its length: ("a", 12) becomes "1:a,2:12".
+    """
     parts: abc.Collection[Any]
     if isinstance(key, tuple | frozenset):
         parts = key
@@ -275,7 +296,7 @@ def label(key: Any) -> str:
 
 
 def ordered(items: Any) -> abc.Collection[Any]:
-    """Return a collection's items in the order of a note's `items`."""
+    """Return a collection's items in the order of a note's `items`: a set is sorted by label."""
     if isinstance(items, set | frozenset):
         return sorted(items, key=label)
     return items
@@ -287,7 +308,7 @@ def ordered(items: Any) -> abc.Collection[Any]:
 def pack(note: Note) -> Note | str:
     """Return the note, or a compressed string if it is long.
 
-    A note counts towards the size of its message, so it should leave the room to the value.
+    A note counts towards the size limit of its message, so a long one leaves less for the value.
     """
     text = json.dumps(note)
     if _UNCOMPRESSED_BYTES_MAX < len(text) < _UNPACKED_BYTES_MAX:
@@ -296,7 +317,7 @@ def pack(note: Note) -> Note | str:
 
 
 def unpack(data: Any) -> Note:
-    """Reverse `pack`. None is an empty note. Raises TypeError for any other data."""
+    """Reverse `pack`. None is an empty note. Raises TypeError if the data is not a note."""
     if type(data) is str:
         # After an error, the data is still a string, and is refused below.
         with contextlib.suppress(ValueError, RecursionError, zlib.error):

@@ -19,7 +19,7 @@ from raftnet.tasks.serialization.conversion import (
     descend,
     mismatch,
 )
-from raftnet.tasks.serialization.scalars import Number
+from raftnet.tasks.serialization.scalars import JsonNumber
 
 _ITEMS_MAX = 1 << 20        # more items cannot fit into a message
 _INT_LIMIT = 10 ** 4300     # the json module refuses more digits
@@ -51,10 +51,10 @@ def convert_untyped(value: Any, place: Place) -> Any:
             place[CONVERSION].allow(value, list)
         return [convert_untyped(item, descend(place, index)) for index, item in enumerate(value)]
     if kind is dict:
-        if all(map(isinstance, value, _ALWAYS_STR)):
+        if all(map(isinstance, value, _ALWAYS_STR)):        # other keys lead to the error below
             return {convert_untyped(key, place): convert_untyped(item, descend(place, key))
                     for key, item in value.items()}
-    elif kind is Number:
+    elif kind is JsonNumber:
         return convert_untyped(float(value), place)
     else:
         builtin = as_builtin(value, place)
@@ -97,7 +97,10 @@ def checked_enumerate(items: Any, place: Place) -> abc.Iterable[tuple[int, Any]]
 
 
 def checked_items(mapping: abc.Mapping[Any, Any], place: Place) -> abc.ItemsView[Any, Any]:
-    """Return a mapping's items. Raises Misfit if they omit data, as in Django's QueryDict."""
+    """Return a mapping's items. Raises Misfit if a dict of them would not equal the mapping.
+
+    For example, the items of Django's QueryDict have only the last value of each key.
+    """
     if type(mapping) is not dict and as_builtin(mapping, place) is None:
         raise mismatch(mapping, place, "equal to a dict of its items", advice="pass a plain dict")
     return mapping.items()

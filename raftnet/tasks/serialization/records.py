@@ -34,8 +34,9 @@ class RecordClass:
         self._dataclass_fields: tuple[dataclasses.Field[Any], ...] = ()
         if dataclasses.is_dataclass(kind):
             self._dataclass_fields = dataclasses.fields(kind)
-        # The fields that the constructor does not take, and the keywords that it takes for others.
+        # The fields that the constructor does not take.
         self._non_init_names = [field.name for field in self._dataclass_fields if not field.init]
+        # The constructor's keyword for each field that has an alias.
         self._aliases = models.constructor_aliases(kind)
 
         # A NamedTuple has the attributes _field_defaults and _fields.
@@ -50,6 +51,7 @@ class RecordClass:
         self.required_names = self._required_keys()
 
     def _required_keys(self) -> list[str]:
+        """Return the keys that a TypedDict must have. The list is empty for other records."""
         required = []
         for name in getattr(self.kind, "__required_keys__", ()):
             # __required_keys__ overlooks NotRequired in an annotation that is a string.
@@ -66,6 +68,7 @@ class RecordClass:
         return {name: getattr(record, name) for name in self.names}
 
     def from_dict(self, fields: dict[str, Any]) -> Any:
+        """Create a record. Fields that its constructor does not take are set afterwards."""
         if not self._non_init_names and not self._aliases:
             return self.kind(**fields)
         keywords = {self._aliases.get(name, name): value for name, value in fields.items()

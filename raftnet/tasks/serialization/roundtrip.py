@@ -22,7 +22,7 @@ from raftnet.tasks.serialization.conversion import (
     show,
 )
 
-# The classes that refer to a job, by name. `values.add_handle` adds them.
+# The classes that refer to a job, such as TaskJob, by name. `values.add_handle` adds them.
 HANDLES: dict[str, type] = {}
 
 
@@ -43,8 +43,9 @@ def compare(sent: Any, received: Any, place: Place) -> None:
 
     parts: abc.Iterable[tuple[Any, Any, Any]] = ()      # of (key, sent part, received part)
     if layout.dataclass_fields is not None:
-        if kind in HANDLES.values():
+        if kind in HANDLES.values():        # its JSON may omit fields, so they are not compared
             return
+        # For the same class, the fields decide below. An instance of a subclass must also be equal.
         matches = type(sent) is kind or sent == received
         parts = [(name, getattr(sent, name), getattr(received, name))
                  for name in layout.dataclass_fields]
@@ -82,7 +83,8 @@ def compare(sent: Any, received: Any, place: Place) -> None:
 def _is_equal(sent: Any, received: Any) -> bool:
     """Compare two values that have no parts. Objects without __eq__ need equal attributes."""
     if isinstance(received, datetime):
-        # In the hour that repeats when clocks go back, == is false for two zone objects.
+        # In the hour that repeats when clocks go back, == is always false if the values have
+        # different tzinfo objects. So also accept the same clock time and offset.
         return sent == received or sent.isoformat() == received.isoformat()
     if sent == received:
         return True

@@ -34,7 +34,7 @@ class Form(NamedTuple):
 # --- numbers
 
 
-class Number(float):
+class JsonNumber(float):
     """A JSON number whose digits a float would change, such as 19.90. It prints as it was sent."""
 
     text: str
@@ -49,20 +49,20 @@ def loads(text: str | bytes) -> Any:
 
 
 def parse_float(text: str) -> float:
-    """Return a float, or a Number if a float would change the digits.
+    """Return a float, or a JsonNumber if a float would change the digits.
 
     A JSON decoder needs this function if its numbers may later become a Decimal or an int.
     """
     value = float(text)
     if repr(value) == text:
         return value
-    number = Number(value)
+    number = JsonNumber(value)
     number.text = text
     return number
 
 
 def has_number(data: Any) -> bool:
-    """Return whether parsed JSON contains a Number, whose digits `json.dumps` would change."""
+    """Return whether parsed JSON contains a JsonNumber, whose digits `json.dumps` would change."""
     all_parts = [data]
     for part in all_parts:      # the list grows during the loop
         kind = type(part)
@@ -70,16 +70,17 @@ def has_number(data: Any) -> bool:
             all_parts += part.values()
         elif kind is list:
             all_parts += part
-        elif kind is Number:
+        elif kind is JsonNumber:
             return True
     return False
 
 
 def whole_number(data: Any) -> int:
-    """Read a number such as 2.0 or 1e+21. Raises ValueError or ArithmeticError."""
-    # is_integer() is false for infinity, so only a zero can pass with a huge exponent.
+    """Return the int for a number such as 2.0 or 1e+21. Raises ValueError or ArithmeticError."""
+    # A huge exponent must not reach int(). is_integer() refuses 1e999999, which is infinite as a
+    # float, and is_zero() catches 0e999999.
     if isinstance(data, float) and data.is_integer():
-        exact = Decimal(str(data))
+        exact = Decimal(str(data))      # the digits as they were sent, which a float may round
         if exact.is_zero():
             return 0
         if exact == exact.to_integral_value():
@@ -107,6 +108,7 @@ def _write_with_zone(value: datetime | time) -> str:
 
 
 def _read_datetime(data: str) -> datetime:
+    """Read ISO 8601 with an optional zone name, as in "2030-01-31T07:30+01:00[Europe/Berlin]"."""
     text, _, zone_name = data.removesuffix("]").partition("[")
     if len(text) <= len("2030-01-31"):
         raise ValueError("it has no time of day")
@@ -117,6 +119,7 @@ def _read_datetime(data: str) -> datetime:
 
 
 def _read_time(data: str) -> time:
+    """Read ISO 8601 with an optional zone name, as in "07:30:00[Europe/Berlin]"."""
     text, _, zone_name = data.removesuffix("]").partition("[")
     if text[2:3] != ":":        # fromisoformat reads the month "2030-01" as 20:30 with an offset
         raise ValueError("it does not start with HH:MM")
@@ -129,8 +132,9 @@ def _read_time(data: str) -> time:
 def in_zone(value: Any, zone_name: str) -> Any:
     """Return a datetime or time in the named zone.
 
-    The result has the same clock time, unless the value has an offset that differs from the zone's.
-    In that case, the result is the same instant.
+    A value with no offset, or with the zone's offset, keeps its clock time. A datetime with another
+    offset is converted, and stays the same instant. A time with another offset cannot be converted
+    without a date, and raises AttributeError.
     """
     same_clock_time = value.replace(tzinfo=ZoneInfo(zone_name))
     if value.utcoffset() in (None, same_clock_time.utcoffset()):
@@ -141,8 +145,8 @@ def in_zone(value: Any, zone_name: str) -> Any:
 def _read_time_array(kind: type, data: Any, *, fields_min: int, fields_max: int) -> Any:
     """Read a date, time or datetime from an array as Jackson writes it: [2030, 1, 31, 7, 30].
 
-    A fraction of a second may follow the last field. Jackson writes it in nanoseconds or in
-    milliseconds, so a fraction that could be either is refused.
+    Jackson is a JSON library for Java. It may add a fraction of a second after the last field, in
+    nanoseconds or in milliseconds. A fraction from 1 to 999 could be either, so it is refused.
     """
     fields = data[:fields_max]
     fraction = data[fields_max:]        # empty, or one number
@@ -179,12 +183,13 @@ def _write_timedelta(value: timedelta) -> str:
 
 
 def _read_timedelta(data: Any) -> timedelta:
-    if type(data) in (int, float, Number):
+    """Read a number of seconds, or a simple ISO 8601 duration such as "PT90S" or "-P1DT2H30M"."""
+    if type(data) in (int, float, JsonNumber):
         return timedelta(seconds=data)
     match = _DURATION.fullmatch(data)
     if not match:
         raise ValueError("it is not a duration of a fixed length")
-    sign, days, hours, minutes, seconds = match.groups("0")
+    sign, days, hours, minutes, seconds = match.groups(default="0")
     whole_seconds, _, fraction = seconds.partition(".")
     microseconds = fraction[:6].ljust(6, "0")
     milliseconds = 0
@@ -197,6 +202,7 @@ def _read_timedelta(data: Any) -> timedelta:
 
 
 def _read_foreign_timedelta(data: str) -> timedelta:
+    """Read further ISO 8601 durations, such as "P1W" or "PT-1M-30S", or a TimeSpan of .NET."""
     match = re.fullmatch(_ISO_DURATION, data) or re.fullmatch(_TIME_SPAN, data)
     if not match:
         raise ValueError("it is not a duration of a fixed length")
@@ -215,10 +221,11 @@ def _read_foreign_timedelta(data: str) -> timedelta:
 
 
 def _read_foreign_bytes(data: Any) -> bytes:
+    """Read null, an array of bytes, a Buffer of Node.js, or a variant of base64."""
     if data is None:        # Go's nil slice
         return b""
     if type(data) is dict and data.keys() == {"type", "data"} and data["type"] == "Buffer":
-        data = data["data"]     # a Buffer of Node.js
+        data = data["data"]
     if type(data) is list and all(type(byte) is int and -128 <= byte < 256 for byte in data):
         return bytes(byte % 256 for byte in data)       # Java's bytes have a sign
     return _read_foreign_base64(data)
@@ -229,6 +236,7 @@ def _read_foreign_base64(data: str) -> bytes:
     text = data.replace("\r", "").replace("\n", "")
     padding = "=" * (-len(text) % 4)
     value = base64.b64decode(text + padding, altchars=b"-_", validate=True)
+    # The decoder also accepts texts that no encoder writes, so check by encoding the value again.
     unpadded = text.rstrip("=").encode()
     for altchars in (b"+/", b"-_"):
         if unpadded == base64.b64encode(value, altchars).rstrip(b"="):

@@ -45,7 +45,11 @@ class _Plan(NamedTuple):
     doubt: int                      # the plan with the least doubt is the likeliest
 
     def apply(self, args: Any, kwargs: Any, notes: Note) -> Arguments:
-        """Return the converted arguments. Writing adds to the notes, and reading uses them."""
+        """Return the converted arguments.
+
+        A converter that writes fills its argument's empty note, which is then added to `notes`. A
+        converter that reads gets its note from `notes`.
+        """
         new_args = []
         new_kwargs = {}
         for key, convert in self.converters:
@@ -98,12 +102,15 @@ class Signature:
                 return plan.apply(args, kwargs, notes)
             except TypeError as error:
                 errors.append(error)
-                notes.clear()
+                notes.clear()       # the next plan must not inherit this plan's notes
         raise errors[0]
 
     def decode_arguments(self, args: list[Any], kwargs: dict[str, Any],
                          notes: Note | None = None) -> Arguments:
-        """Return the arguments that the JSON stands for. Raises TypeError if they do not fit."""
+        """Return the arguments that the JSON stands for.
+
+        Raises TypeError if they do not fit, or if equally likely plans read them differently.
+        """
         plans = self._plans(READING, len(args), *kwargs)
         notes = notes or {}
         if len(plans) == 1:
@@ -184,6 +191,10 @@ class Signature:
 
     def _unfit_call_error(self, signature: inspect.Signature, mode: Mode,
                           keywords: abc.Sequence[str], reason: TypeError) -> TypeError:
+        """Return the error for a call that the function cannot take.
+
+        If a keyword looks like an option of `using`, such as `countdown`, the error suggests it.
+        """
         advice = "correct the call"
         if mode.writing:
             for keyword in keywords:
@@ -200,7 +211,7 @@ class Signature:
         """Return the position or keyword of each argument, with its converter."""
         @functools.cache        # many arguments may go to *args or **kwargs
         def parameter_converter(name: str | None) -> ValueConverter:
-            if name is None:
+            if name is None:        # the decorator consumes this argument
                 return value_converter(Any, f"an argument of the decorator of {self.name}", mode)
             parameter = signature.parameters[name]
             annotation = _resolve(self._function, parameter.annotation)
@@ -225,17 +236,19 @@ class Signature:
         for name, parameter in signature.parameters.items():
             annotation = _resolve(self._function, parameter.annotation)
             read = converters.for_annotation(annotation, READING)
+            is_annotated = read is not convert_untyped
             if isinstance(read, converters.Unsupported):
                 if name in given:
                     doubt += 1
-            elif name not in given and _is_required(parameter) and read is not convert_untyped:
+            elif name not in given and _is_required(parameter) and is_annotated:
                 doubt += 1
         return doubt
 
 
 def _plans_to_try(plans: list[_Plan], notes: Note) -> list[_Plan]:
     """Return the plan that the sender has noted, or else all the plans with the least doubt."""
-    noted_matching = notes.get("parameters", ...)       # the default equals no matching
+    # The default must select no plan. None would select the direct matching.
+    noted_matching = notes.get("parameters", ...)
     noted_plans = [plan for plan in plans if plan.matching == noted_matching]
     if noted_plans:
         return noted_plans
@@ -275,9 +288,10 @@ def _is_required(parameter: Parameter) -> bool:
 
 def result_annotation(function: Any) -> Any:
     """Return the type of a callable's result, after awaiting it. An unknown type is Any."""
-    # For speed, the usual step takes a shortcut: a function without a decorator that returns a
-    # plain class.
-    if type(function) is FunctionType and not vars(function):
+    # Every step of a workflow calls this, so the common case has a shortcut: an ordinary function
+    # that returns None or a class. A decorator would have set an attribute such as __wrapped__.
+    is_undecorated = type(function) is FunctionType and not vars(function)
+    if is_undecorated:
         with contextlib.suppress(Exception):    # since Python 3.14, this evaluates annotations
             annotation = function.__annotations__.get("return", Any)
             if annotation is None:
@@ -286,7 +300,8 @@ def result_annotation(function: Any) -> Any:
                 return annotation
 
     inner = _innermost(function)
-    if isinstance(typing.get_origin(inner) or inner, type):     # a class returns its instance
+    # Calling a class returns an instance of it. get_origin finds the class Page in Page[int].
+    if isinstance(typing.get_origin(inner) or inner, type):
         return inner
     try:
         annotation = _resolve(inner, hints.signature_of(inner).return_annotation)
@@ -297,7 +312,7 @@ def result_annotation(function: Any) -> Any:
             return inner.__self__
         return type(inner.__self__)
     if typing.get_origin(annotation) in (abc.Awaitable, abc.Coroutine):
-        args = typing.get_args(annotation)
+        args = typing.get_args(annotation)      # T is last in Awaitable[T] and Coroutine[Y, S, T]
         return args[-1] if args else Any
     return annotation
 

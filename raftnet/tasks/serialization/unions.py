@@ -21,7 +21,7 @@ from raftnet.tasks.serialization.conversion import (
     show,
 )
 from raftnet.tasks.serialization.plainjson import convert_untyped
-from raftnet.tasks.serialization.scalars import Number
+from raftnet.tasks.serialization.scalars import JsonNumber
 
 # The number of adaptations that a member needed, and its result. For speed, it is a plain tuple.
 Fit = tuple[int, Any]
@@ -45,13 +45,14 @@ class Union:
         self._rounds = [basic_members]
         if mode.extended:
             self._rounds.append(members)
-        # The classes whose instances need no member.
+        # A value of one of these classes is taken as it is, without trying the members.
         self._own_types = {kind for kind in (NoneType, bool, int, float) if kind in annotations}
         if float in self._own_types:
-            self._own_types.add(Number)
+            self._own_types.add(JsonNumber)
         self._description = _describe_union(annotations)
 
     def converter(self) -> Convert:
+        """Return the union's converter. A union such as `UUID | None` gets a simpler one."""
         if len(self._members) == 1:
             return self._convert_by_only_member
         return self._convert_by_best_member
@@ -76,7 +77,7 @@ class Union:
         conversion = place[CONVERSION]
         cache = {} if is_flat else conversion
 
-        adaptations_before = conversion.adaptations
+        adaptations_before = conversion.adaptations     # _try_members resets the count
         for members in self._rounds:
             key = (id(value), members)
             if key not in cache:
@@ -86,7 +87,7 @@ class Union:
             if not isinstance(result, Misfit):
                 conversion.adaptations = adaptations_before + adaptations
                 return result
-        raise Misfit(*result.args)
+        raise Misfit(*result.args)      # the error of the last round
 
     def _try_members(self, members: tuple[Convert, ...], value: Any, place: Place) -> Fit:
         """Return the best fit of one round. If there is none, the fit's result is a Misfit."""
@@ -106,7 +107,7 @@ class Union:
 
         if not fits:
             return 0, self._most_specific_error(failures, value, place)
-        if self._writing:
+        if self._writing:       # a tie is safe, because the result is read back and compared
             return min(fits, key=_adaptations_of)
         best = unambiguous_best(fits)
         if best is None:
@@ -142,7 +143,7 @@ def _describe_union(annotations: abc.Sequence[Any]) -> str:
 
 
 def unambiguous_best(fits: list[Fit]) -> Fit | None:
-    """Return the fit with the fewest adaptations, or None if a different result has as few."""
+    """Return the fit with the fewest adaptations, or None for a tie between different results."""
     best, *others = sorted(fits, key=_adaptations_of)
     for other in others:
         if _adaptations_of(other) == _adaptations_of(best) and other != best:
@@ -151,7 +152,10 @@ def unambiguous_best(fits: list[Fit]) -> Fit | None:
 
 
 def literal_converter(choices: tuple[Any, ...], options: list[Convert], mode: Mode) -> Convert:
-    """Return the converter of a Literal. It uses the first option that leads to a choice."""
+    """Return the converter of `Literal[*choices]`.
+
+    It tries the converters in `options` in turn, and accepts only a value that is a choice.
+    """
     expected = f"one of {show(choices)}"
     # The class must match too, because values such as True and 1 are equal.
     typed_choices = [(type(choice), choice) for choice in choices]

@@ -70,7 +70,8 @@ def decode(data: Any, annotation: Any, subject: str, note: Note | None = None,
 def add_handle(kind: type, write: abc.Callable[[Any], Any], read: abc.Callable[[Any], Any]) -> None:
     """Register a class that refers to a job, with the functions that write and read its JSON.
 
-    The JSON is an object. Fields that it omits are not compared after the round trip.
+    TaskJob is such a class. Its JSON is an object, and its fields are not compared after the round
+    trip.
     """
     HANDLES[kind.__name__] = kind
     FORMS[kind] = Form(write, read, json_types=dict, expected="")
@@ -99,6 +100,7 @@ def value_converter(annotation: Any, subject: str, mode: Mode,
         return result
 
     def convert_whole(value: Any, note: Note | None) -> Any:
+        """Convert from the top of the value, and turn any error into a TypeError for the user."""
         place = (Conversion(), 0, None, None)
         try:
             if type(value) not in ATOMS and stackroom.is_large(value):
@@ -134,6 +136,7 @@ def encode_by_class(value: Any, subject: str) -> tuple[Any, Note]:
 
 
 def _write_by_class(value: Any, place: Place) -> tuple[Any, Note]:
+    """Return the JSON and the note of one part, for `encode_by_class`."""
     kind = type(value)
     is_generic_dataclass = getattr(kind, "__parameters__", ()) and is_dataclass(kind)
     if is_generic_dataclass and kind not in FORMS:
@@ -149,6 +152,7 @@ def _write_by_class(value: Any, place: Place) -> tuple[Any, Note]:
             return _write_mapping_by_class(value, place)
         if isinstance(value, str | numbers.Real | None):
             return convert_untyped(value, place), {}
+        # Write a subclass of a class such as datetime in the form of that class.
         for scalar_class in SCALARS.values():
             if isinstance(value, scalar_class):
                 kind = scalar_class

@@ -49,7 +49,8 @@ def _match_unnamed(arg_count: int, inner_parameters: abc.Mapping[str, Parameter]
                    taken: abc.Collection[str | None]) -> list[Matching]:
     """Return the matchings of the arguments that a wrapper takes as *args.
 
-    `taken` names the inner parameters that already have an argument.
+    `taken` names the inner parameters that already have an argument. The wrapper may put its own
+    arguments first, so one argument for `inner(db, user)` has the matchings ["db"] and ["user"].
     """
     if arg_count == 0:
         return [[]]
@@ -65,7 +66,7 @@ def _match_unnamed(arg_count: int, inner_parameters: abc.Mapping[str, Parameter]
         consumed: Matching = [None] * (arg_count - len(slots))
         return [consumed + slots]
 
-    # The wrapper may put its own arguments first, for parameters that have no default.
+    # Assume that the wrapper adds at most as many arguments as there are required parameters.
     required_count = sum(parameter.default is Parameter.empty for parameter in free_parameters)
     added_max = min(len(slots) - arg_count, required_count)
     return [slots[added:added + arg_count] for added in range(added_max + 1)]
