@@ -1,5 +1,9 @@
 """Branches: tracks the asyncio tasks of one run on one event loop, and makes them leave.
 
+A *branch* is an asyncio task of the run: the *root*, which awaits the user's function, or a task
+that a branch has created. A branch is in a *blocked call* while the scheduler holds its step or
+wait. It *leaves* when the exception Leaving, or a cancellation, ends it so that the job can wait.
+
 A task factory on the loop notes each asyncio task that the run creates, because Python 3.11 cannot
 tell a task's context. scheduler.py decides when the branches continue or leave. For that decision,
 it asks this module two things:
@@ -8,8 +12,6 @@ it asks this module two things:
   iterations of the event loop to react.
 - Is a branch *busy*? A busy branch awaits something other than a blocked call or another branch,
   such as a socket or `asyncio.sleep`, so it may continue by itself.
-
-The package's docstring defines the other terms.
 """
 
 import asyncio
@@ -50,7 +52,7 @@ class _TaskFactory:
 
     def __init__(self, previous_factory: Any) -> None:
         self._previous_factory = previous_factory
-        # The branches that get the tasks of no other run, if a plain task has started the loop.
+        # Set if a plain task has started the loop. It gets every new task that belongs to no run.
         self.loop_owner: Branches | None = None
 
     def __call__(self, loop: Any, coroutine: Any, **options: Any) -> Task:
@@ -100,7 +102,8 @@ class Branches:
         self._factory = factory
 
     def adopt_whole_loop(self) -> None:
-        """Count all present and future tasks of the loop as branches, and its main task as root."""
+        """Count all present and future tasks of the loop as branches, and its main task as root.
+        This is for a loop that a plain task has started itself, for example with `asyncio.run`."""
         self._factory.loop_owner = self
         for task in asyncio.all_tasks():
             if is_main(task):
@@ -147,7 +150,8 @@ class Branches:
         self.changed.set()
 
     async def settle(self) -> None:
-        """Let the branches run until they have reacted to all changes."""
+        """Let the event loop run until nothing has changed for _QUIET_ITERATIONS iterations, so
+        that the branches have reacted to all changes."""
         for _ in range(_SETTLE_ITERATIONS_MAX):
             if self._quiet_iterations >= _QUIET_ITERATIONS:
                 return
@@ -160,8 +164,8 @@ class Branches:
         A task that outlives the step that has created it, such as the reader of a connection,
         counts only if another branch awaits it.
         """
-        to_visit = [task for task, steps in self._live.items()
-                    if self._run_state.running.issuperset(steps)]
+        to_visit = [task for task, creating_steps in self._live.items()
+                    if self._run_state.running.issuperset(creating_steps)]
         seen = set(to_visit)
         while to_visit:
             task = to_visit.pop()
@@ -178,36 +182,43 @@ class Branches:
 
     # --- leaving
 
-    def leave(self, callers: set[Task]) -> None:
-        """Make the branches leave the task's function. The `callers` have just got Leaving from
-        their blocked calls.
+    def leave(self, already_leaving: set[Task]) -> None:
+        """Make the branches leave the task's function. `already_leaving` has the branches whose
+        blocked calls have just been made to raise Leaving.
 
-        This ends the branches that are connected with a caller or with the root. Other tasks
+        This ends the branches that are connected with one of those or with the root. Other tasks
         continue, because they may serve a client that several jobs share.
         """
-        awaited = {task: awaited_by(task, self._live) for task in self._live
-                   if task not in callers and not task.done()}
+        # What each of the other branches is waiting for.
+        awaits_of = {task: awaited_by(task, self._live) for task in self._live
+                     if task not in already_leaving and not task.done()}
         if self._run_state.has_returned and self.root is not None:
-            awaited.pop(self.root, None)        # the root is already outside the function
+            awaits_of.pop(self.root, None)        # the root is already outside the function
 
-        connected = self._find_connected(callers, awaited)
+        connected = self._find_connected(already_leaving, awaits_of)
         self.leaving |= connected - {self.root}
         self._retrieve_exceptions_of_children(connected)
         self.guard.give_grace(connected, HOLD_S)
-        newest_first = [task for task in reversed(awaited) if task in connected]
-        self._interrupt(newest_first, awaited, connected)
+        newest_first = [task for task in reversed(awaits_of) if task in connected]
+        self._interrupt(newest_first, awaits_of, connected)
 
-    def _find_connected(self, callers: set[Task], awaited: dict[Task, Awaited]) -> set[Task]:
-        """Return the callers, the root if it is in `awaited`, and all branches that are connected
-        with them. Two branches are connected if one awaits the other, directly or indirectly."""
+    def _find_connected(self, already_leaving: set[Task],
+                        awaits_of: dict[Task, Awaited]) -> set[Task]:
+        """Return all branches that must leave: those that are already leaving, the root unless the
+        function has returned, and every branch that is connected with them.
+
+        Two branches are connected if one awaits the other, or both are connected with a third. So
+        if the root gathers A and B, and A leaves, B must leave too. `awaits_of` maps each branch
+        that is not yet leaving to the futures and tasks that it awaits.
+        """
         neighbours: defaultdict[Task, set[Task]] = defaultdict(set)
-        for task, awaited_by_task in awaited.items():
-            for other in self._live.keys() & awaited_by_task.futures:
+        for task, awaited in awaits_of.items():
+            for other in self._live.keys() & awaited.futures:
                 neighbours[task].add(other)
                 neighbours[other].add(task)
 
-        connected = set(callers)
-        if self.root is not None and self.root in awaited:
+        connected = set(already_leaving)
+        if self.root is not None and self.root in awaits_of:
             connected.add(self.root)
         to_visit = list(connected)
         while to_visit:
@@ -223,29 +234,30 @@ class Branches:
             if parent in parents and task.done() and not task.cancelled():
                 task.exception()
 
-    def _interrupt(self, tasks: list[Task], awaited: dict[Task, Awaited],
+    def _interrupt(self, tasks: list[Task], awaits_of: dict[Task, Awaited],
                    connected: set[Task]) -> None:
-        """Interrupt the awaits of `tasks`, which must leave although they are not in a call.
+        """Interrupt the awaits of `tasks`, which must leave although they are in no blocked call.
 
-        `asyncio.gather` and the like are made to raise Leaving, so that they never return it as a
-        result. Any other await cannot be made to raise. If all tasks await only `connected`
-        branches, Leaving reaches them by itself. Otherwise they must be cancelled.
+        `asyncio.gather` and the like are made to raise Leaving; with `return_exceptions`, they
+        would otherwise return it as a result. Any other await cannot be made to raise. If all tasks
+        await only `connected` branches, which leave too, Leaving propagates to them. But if one
+        awaits something else, such as a socket, all tasks in such other awaits are cancelled.
         """
         must_cancel = False
         for task in tasks:
-            futures = awaited[task].futures
+            futures = awaits_of[task].futures
             if not futures or not connected.issuperset(futures):
                 must_cancel = True
 
         for task in tasks:
-            outer = awaited[task].outer
+            outer = awaits_of[task].outer
             if outer is not None and not outer.done():
                 outer.set_exception(Leaving())
 
         if not must_cancel:
             return
         for task in tasks:
-            if awaited[task].outer is None:
+            if awaits_of[task].outer is None:
                 is_cancelled = task.cancel()
                 if is_cancelled and task is self.root:
                     self.has_cancelled_root = True

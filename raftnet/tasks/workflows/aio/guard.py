@@ -1,8 +1,9 @@
 """Guard: lets a running step finish and be stored, although another branch has failed.
 
 When one task of a TaskGroup fails, the group cancels its other tasks. The job's retry would then
-repeat the steps that were interrupted. So the guard replaces the `cancel` method of each branch
-with one that looks at its caller, and distinguishes two kinds of cancellation:
+repeat the steps that were interrupted. So the guard replaces the `cancel` method of each *branch*,
+an asyncio task of the run. The replacement looks at its caller, and distinguishes two kinds of
+cancellation:
 
 - A *group cancellation* comes from a TaskGroup, or from the end of `asyncio.run`. If the branch is
   in a step, the cancellation is *postponed* until the step ends.
@@ -123,7 +124,7 @@ class Guard:
             self._timers.append(timer)
             return True
 
-        for step in self._steps[task]:
+        for step in self._steps[task]:      # outermost first
             # A TaskGroup inside a step is part of that step, and works as usual.
             is_group_inside_step = step in enclosing_steps.get()
             if not is_group_inside_step:
@@ -139,15 +140,16 @@ class Guard:
         return type(task).cancel(task, msg)
 
     def _end_grace(self, task: Task) -> None:
+        """Deliver the delayed cancellation, unless the task has ended meanwhile."""
         if task in self._steps:
             type(task).cancel(task)
 
     def _deliver_postponed_below(self, ancestor: Task) -> None:
         """Deliver the postponed cancellations of the tasks that descend from `ancestor`.
 
-        A timeout of the ancestor must reach their steps, but a TaskGroup that has already failed
-        does not cancel its tasks a second time. A cancellation that comes from inside a step
-        reaches only the steps inside that step.
+        A timeout of the ancestor must interrupt their steps. It would not reach them by itself,
+        because a TaskGroup that has already failed does not cancel its tasks a second time. If the
+        calling code is inside a step, only that step and the steps inside it are cancelled.
         """
         steps_around_caller = set(enclosing_steps.get())
         steps = []
@@ -159,6 +161,7 @@ class Guard:
         self._deliver_postponed(steps)
 
     def _deliver_postponed(self, steps: list[Step]) -> None:
+        """Cancel the tasks of these steps now, instead of at the end of the steps."""
         for step in steps:
             # Cancelling one task can re-enter the guard, and deliver a later step's cancellation.
             task = self._postponed.pop(step, None)

@@ -22,8 +22,8 @@ class Awaited(NamedTuple):
     # The unfinished tasks and futures. Empty if the task is ready to run, or if they are unknown.
     futures: list[Future]
     # The future by which `asyncio.gather` or a similar function combines `futures`. Setting its
-    # exception makes the task raise. None if there is no such future, or asyncio does not tolerate
-    # that.
+    # exception makes the task raise. None if there is no such future, or if asyncio does not
+    # tolerate an exception in it, as in a TaskGroup.
     outer: Future | None = None
 
 
@@ -86,7 +86,8 @@ def _unfinished(futures: Iterable[Any]) -> list[Future]:
 
 
 def is_main(task: Task) -> bool:
-    """Return whether `run_until_complete` waits for this task."""
+    """Return whether this is the loop's main task, which `asyncio.run` or `run_until_complete`
+    waits for."""
     for callback, _context in getattr(task, "_callbacks", None) or ():
         if "run_until_complete" in getattr(callback, "__qualname__", ""):
             return True

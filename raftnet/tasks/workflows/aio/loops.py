@@ -1,8 +1,8 @@
 """Loops: the entry point through which a run awaits its function, its steps and its waits.
 
 An async task runs on one event loop. A plain task may start any number of loops itself, for example
-with `asyncio.run`. The run gets one Branches and one Scheduler for each loop. The package's
-docstring defines the terms.
+with `asyncio.run`. The run gets one Branches and one Scheduler for each loop. A *branch* is an
+asyncio task of the run, and the *root* is the branch that awaits the user's function.
 """
 
 import asyncio
@@ -44,7 +44,8 @@ class Loops:
         if loop not in self._branches:
             # `supervise` has not seen this loop, so the task's own code has chosen it.
             self._branches[loop] = Branches(self._run_state, root=None)
-            # A loop in any other thread may also run the asyncio tasks of other jobs.
+            # A loop in the plain task's own thread belongs to this run. A loop in any other thread
+            # may also run the asyncio tasks of other jobs, which must not count as branches.
             if threading.get_ident() == self._plain_task_thread:
                 self._branches[loop].adopt_whole_loop()
         if loop not in self._schedulers:
@@ -74,10 +75,10 @@ class Loops:
                     raise
         finally:
             run_state.has_returned = True
-            if branches.has_cancelled_root:
+            if branches.has_cancelled_root:     # only to make it leave; the root continues here
                 root.uncancel()
             try:
-                # A blocking `step` in a thread is running without a scheduler.
+                # A blocking `step` in a thread has created no scheduler, but must finish too.
                 may_have_calls = branches.loop in self._schedulers or bool(run_state.running)
                 if may_have_calls and not is_job_cancelled:
                     await self.scheduler().finish()

@@ -1,7 +1,8 @@
 """Replay: decides the order in which blocked calls get their turns when a job runs again.
 
-Parallel branches could reach their calls in a different order in each run. Two rules make a later
-run take the same paths as the earlier runs:
+A *call* is a step or wait, and its *turn* is the permission to continue. The parallel asyncio tasks
+of a run, its *branches*, could reach their calls in a different order in each run. Two rules make a
+later run take the same paths as the earlier runs:
 
 1. Calls that have ended before get their turns in the order in which they first ended.
 2. New steps and waits begin only when the run has reached all calls of the earlier runs.
@@ -10,7 +11,7 @@ Otherwise a branch could overtake the failure that once cancelled it, or be canc
 entered its `try` block.
 
 The order comes from the stored `time` entries, which docs/internals/workflows.md describes. This
-module adds these terms to those of the package's docstring:
+module uses these terms:
 
 rank
     The position of a call's `time` entry. A call that ended earlier has a lower rank.
@@ -82,10 +83,12 @@ class Replay(Generic[Call]):
                 self._ranks[key] = rank
             else:
                 self._dropped_waits.add(key)
-            # A stored step does not run again, so the calls inside it may never be reached.
+            # A stored step does not run again, so the calls inside it may never be reached, and
+            # must not count as missing.
             is_outside_steps = len(times) == 2
             if is_outside_steps:
                 self._missing.append((rank, key))
+        # The entry "waits" lists the waits for which the job was suspended. Those are not dropped.
         self._dropped_waits.difference_update(entries.get("waits", ()))
 
     @property
@@ -95,7 +98,8 @@ class Replay(Generic[Call]):
 
     @property
     def is_over(self) -> bool:
-        """Whether a step may continue without waiting for its turn."""
+        """Whether the run has caught up with the earlier runs, or no longer orders its steps. A
+        step may then continue without waiting for its turn."""
         if not self._orders_steps:
             return True
         if self._known_steps or self._known_waits:
@@ -126,18 +130,19 @@ class Replay(Generic[Call]):
                 return [heapq.heappop(self._known_waits).call]
         if self._known_steps:
             return self._take_known_steps()
-        if missing_rank != math.inf:
+        if missing_rank != math.inf:        # new calls wait until no call is missing
             return []
 
-        # Dropped waits stay, so that the branch that has cancelled them can do so again first.
+        # Keep holding the dropped waits, so that the branch that has cancelled them in an earlier
+        # run can do so again first.
         dropped = self._dropped_waits
         calls = [call for key, call in self._new_calls if key not in dropped]
         self._new_calls = [(key, call) for key, call in self._new_calls if key in dropped]
         return calls
 
     def _take_known_steps(self) -> list[Call]:
-        """Remove and return the known step with the lowest rank. If that step has failed, add the
-        steps that failed directly after it, so that steps that failed together begin together."""
+        """Remove and return the known step with the lowest rank. If that step failed in an earlier
+        run, add the steps that failed directly after it, so that they begin together again."""
         first = heapq.heappop(self._known_steps)
         calls = [first.call]
         if first.key in self._stored_steps:

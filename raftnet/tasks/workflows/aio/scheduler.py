@@ -1,9 +1,14 @@
 """Scheduler: decides when the calls of an async task continue, and when its job is suspended.
 
-A call blocks its branch on a future. While any call is blocked, an extra asyncio task runs, the
-*supervisor*. It lets the branches settle, makes one decision, and repeats. Its decisions are to
-read the stored entries, to give calls their turns (replay.py), to check the waits, and to suspend
-the job.
+A *branch* is an asyncio task of the run, and the *root* is the branch that awaits the user's
+function. A *call* is a branch's call of a step or wait. It blocks its branch on a future until its
+*turn*, at which a step may run and a wait is checked. To suspend the job, all blocked calls raise
+Leaving, so that their branches *leave* the function.
+
+While any call is blocked, an extra asyncio task runs, the *supervisor*. It lets the branches react
+to the last change, makes one decision, and repeats. Its decisions are to read the stored entries,
+to give calls their turns, to check the waits, and to suspend the job. The *replay* (replay.py)
+*holds* calls back, so that they get their turns in the same order as in earlier runs.
 
 If no call can have its turn, the run is in one of three states:
 
@@ -15,8 +20,6 @@ busy
     a slow request cannot be told from a heartbeat that never ends.
 idle
     Every branch awaits a blocked call or another branch. The job is suspended.
-
-The package's docstring defines the other terms.
 """
 
 import asyncio
@@ -109,7 +112,8 @@ class Scheduler:
 
         If the call raises Leaving, the branch is blocked until all branches can leave together.
         """
-        self._branches.add(_current_task())     # in case the program has replaced the task factory
+        # Our task factory has not added this task if the program has replaced that factory.
+        self._branches.add(_current_task())
         try:
             if self._branches.has_left:
                 raise Leaving
@@ -120,7 +124,8 @@ class Scheduler:
             raise
 
     async def wait_for_turn(self, key: str) -> None:
-        """Wait until the entries are read, and a step may run or return its stored result."""
+        """Wait until the entries are read, and a step may run or return its stored result. A single
+        branch has no order to keep, so it waits only for the entries."""
         if self._replay is not None:
             is_only_branch = not self._branches.are_several
             if is_only_branch or self._replay.is_over:
@@ -162,7 +167,7 @@ class Scheduler:
     async def _block(self, key: str, check: Check | None) -> Any:
         """Block the calling branch until the supervisor resumes it with a value or an exception."""
         call = _Call(key, check, self._loop.create_future(), _current_task(), enclosing_steps.get())
-        if self._branches.has_left:
+        if self._branches.has_left:     # the other branches have left, so follow them at once
             self._run_state.abandon(call.enclosing_steps)
             self._branches.leaving.add(call.task)
             raise Leaving
@@ -202,7 +207,8 @@ class Scheduler:
             await asyncio.wait(unfinished, timeout=branches.HOLD_S)
 
     def close(self) -> None:
-        """Cancel the supervisor, and the steps and waits that are left if the job is cancelled."""
+        """Cancel the supervisor, and any blocked calls and running steps. Those remain if the job
+        was cancelled, because the run then does not wait for `finish`."""
         for future in [*self._blocked, *self._guard.tasks_in_steps]:
             future.cancel()
         self._blocked.clear()
@@ -218,10 +224,12 @@ class Scheduler:
         if self._supervisor is None or self._supervisor.done():
             # `create_task` would use the task factory, which would count the task as a branch.
             self._supervisor = asyncio.Task(self._supervise())
-            # The end of `asyncio.run` cancels all tasks, and calls may still be blocked then.
+            # The end of `asyncio.run` cancels all tasks, also the supervisor. Calls may still be
+            # blocked then, and need a new one.
             self._supervisor.add_done_callback(self._ensure_supervisor)
 
     async def _supervise(self) -> None:
+        """Make decisions until no call is blocked."""
         while self._blocked:
             await self._branches.settle()
             try:
@@ -243,6 +251,7 @@ class Scheduler:
             for call in self._blocked.values():
                 self._replay.add(call.key, call)
             return
+        # Without a replay here, a checkpoint has failed or the calls only wait to leave.
         if self._replay is None or self._run_state.is_ending:
             await self._wind_down()
             return
@@ -293,7 +302,7 @@ class Scheduler:
 
     async def _decide_without_turns(self, replay: Replay[_Call], was_idle: bool) -> None:
         """Take the next action if no call has its turn: relax the replay's order, suspend the job,
-        or keep waiting."""
+        or keep waiting. `was_idle` says whether the run was idle at the previous decision."""
         is_working = self._is_working()
         stalled_s = self._loop.time() - self._advanced_at
         busy_branch = None
@@ -308,11 +317,12 @@ class Scheduler:
             self._branches.note_change()
             return
 
-        # The replay may be waiting for calls that this run will never make.
+        # The replay may be waiting for calls that this run will never make, so give up on them.
         has_waited_enough = is_idle or held_s >= branches.HOLD_S
         if replay.is_holding and has_waited_enough:
             replay.skip_missing(everything=not is_idle)
             return
+        # New steps may be under a timeout, so they wait only briefly for a busy branch.
         if busy_branch is not None and stalled_s >= _STEP_HOLD_S:
             new_steps = replay.take_new_steps_early()
             if new_steps:
@@ -321,11 +331,12 @@ class Scheduler:
 
         must_suspend = is_idle
         if busy_branch is not None and not replay.is_holding:
-            patience = self._connection.patience(place_of(busy_branch))
+            patience = self._connection.patience(place_of(busy_branch))     # 1, except in tests
             must_suspend = stalled_s >= branches.HOLD_S * patience
         if must_suspend:
-            # A step whose cancellation is postponed is only waiting now. Cancel that step instead
-            # of suspending the job, so that the failure of the other branch can take effect.
+            # After a branch has failed, the guard lets the steps of the others finish (guard.py).
+            # Any such step is now blocked in a wait. Cancel it instead of suspending the job, so
+            # that the failure can take effect.
             if self._guard.deliver_all_postponed():
                 self._note_advance()
             else:
@@ -376,7 +387,7 @@ class Scheduler:
         """Record the waits for which the job is suspended, and make the branches leave."""
         waits = self._run_state.waits
         waits.update({call.key: call.pending for call in self._blocked.values() if call.pending})
-        if busy_branch is not None:
+        if busy_branch is not None:     # its await is interrupted, so a later run must repeat it
             waits["await"] = Pending(until=self._store.now() + _RERUN_S)
             place = place_of(busy_branch)
             should_warn = self._connection.note_interrupted(place)
@@ -415,6 +426,7 @@ class Scheduler:
         return any(not step.blocked_calls for step in running_steps)
 
     def _note_advance(self) -> None:
+        """Note that the run is not stalled: a call was blocked or resumed, or a step has ended."""
         self._advanced_at = self._loop.time()
         self._branches.note_change()
 
