@@ -1,4 +1,8 @@
-"""The functions that a running task can call without waiting: step, then, report and current."""
+"""The functions that a running task can call without waiting: step, then, report and current.
+
+A step is stored as an entry of its job (workflows/checkpoints.py). The step's `key` is the name of
+that entry, such as "step pay".
+"""
 
 import contextlib
 import inspect
@@ -24,7 +28,7 @@ from raftnet.tasks.workflows.runstate import TIME, Step, enclosing_steps
 
 Parameters = ParamSpec("Parameters")
 Result = TypeVar("Result")
-_NOTES = "notes "       # the prefix of the entry with the notes of a step's result
+_NOTES = "notes "       # the prefix of the entry with the details of a result that JSON loses
 
 
 def running() -> Run:
@@ -73,7 +77,8 @@ def then(*calls: Call[Any]) -> None:
 
 
 def checked_calls(calls: Iterable[Call[Any]]) -> list[Call[Any]]:
-    """Return the calls with the job's headers. Raises TaskError if they cannot be enqueued."""
+    """Return the calls as a list, with the running job's headers added. Raises TaskError if there
+    are too many, or one has the option `unique`."""
     try:
         call_list = listed(calls)
     except UniqueError as error:
@@ -97,17 +102,17 @@ def step(name: str, function: Callable[Parameters, Result], /, *args: Parameters
         uncommitted_key = UNCOMMITTED + name
         if key not in run.store.entries:
             _check_function("step", name, function)
-            if run.needs_expiry:
+            if run.needs_expiry:        # the pool is stopping, so `before_step` must know the ttl
                 run.read_expiry()
             run.before_step()
             with run.state.step(key) as running_step:
                 with run.watching_commits(uncommitted_key) as needs_commit:
                     value = interruptibly(function, *args, **kwargs)
                     entries = _encode_result(run, running_step, name, annotation, value)
-                if needs_commit:
+                if needs_commit:    # the step has written in an open Django transaction
                     entries[uncommitted_key] = True
                 run.store.record(entries)
-        elif uncommitted_key in run.store.entries:
+        elif uncommitted_key in run.store.entries:      # that transaction has not committed
             run.fail_uncommitted(uncommitted_key)
         # The first run decodes the stored result too, so that every run sees the same value.
         return _decode_result(name, annotation, run.store.entries, key)
@@ -124,7 +129,7 @@ async def astep(name: str, function: Callable[Parameters, Awaitable[Result]], /,
         await scheduler.wait_for_turn(key)
         if key not in store.entries:
             _check_function("astep", name, function)
-            if run.needs_expiry:
+            if run.needs_expiry:        # the pool is stopping, so `before_step` must know the ttl
                 await scheduler.request(run.read_expiry)
             run.before_step(is_async=True)
             async with scheduler.step(key) as running_step:
@@ -133,7 +138,8 @@ async def astep(name: str, function: Callable[Parameters, Awaitable[Result]], /,
                     if inspect.isawaitable(value):
                         value = await value
                 except BaseException:
-                    # The time entry gives a failed step its place in the order of a replay.
+                    # Keep the time of the step's first failure, so that later runs repeat the step
+                    # in the same order among the parallel steps (workflows/aio/replay.py).
                     if TIME + key not in store.entries:
                         store.note_for_later_runs(run.state.time_entry(key, running_step.began))
                     raise
@@ -143,7 +149,8 @@ async def astep(name: str, function: Callable[Parameters, Awaitable[Result]], /,
 
 
 def _check_function(caller: str, name: str, function: object) -> None:
-    """Raise TaskError if the task has called a step's function instead of passing it."""
+    """Raise TaskError if the task has called a step's function instead of passing it. `caller` is
+    "step" or "astep", for the message."""
     if callable(function):
         return
     if inspect.iscoroutine(function):
@@ -156,8 +163,10 @@ def _encode_result(run: Run, step: Step, name: str, annotation: Any, value: obje
     """Return the entries that store a finished step: its result, its times and any notes.
 
     Functions such as uuid4 and datetime.now have no annotation. So if such a function returns a
-    scalar or a job, the name of that type is stored after the result."""
-    if step not in run.state.running:        # its function has caught Leaving
+    scalar or a job, the entry is `[result, name of its type]` instead of `[result]`."""
+    # A wait inside the step has raised Leaving, and the step's function has caught it. The function
+    # has not done all its work, so its result must not be stored.
+    if step not in run.state.running:
         raise Leaving
     if inspect.iscoroutine(value):
         value.close()
@@ -204,5 +213,6 @@ def _decode_result(name: str, annotation: Any, entries: Entries, key: str) -> An
 
 
 def _named_types() -> dict[str, Any]:
-    """Return the types whose name can be stored with a result. HANDLES grows with the imports."""
+    """Return, by name, the types whose name can be stored with a result: scalars and the classes of
+    jobs. This is no constant, because the latter register themselves when they are imported."""
     return values.SCALARS | HANDLES

@@ -2,6 +2,7 @@
 
 Each has a *check*, a function that returns the wait's value if the wait is over, and otherwise
 Pending. A pending wait leaves the task's function, which starts again when the job wakes up.
+A wait's `key` is the name of its stored entry, such as "sleep a day".
 """
 
 import contextlib
@@ -32,7 +33,7 @@ def _wait(kind: str, name: str, check: _Check) -> Any:
     """Return the value of a wait that is over. Otherwise raise Leaving, to suspend the job."""
     run = running()
     with run.state.named(kind, name) as key:
-        run.inbox.is_fresh = False
+        run.inbox.is_fresh = False      # the check must look for new events
         result = run.state.check(key, lambda: check(run, key))
         if not isinstance(result, Pending):
             return result
@@ -44,7 +45,8 @@ def _wait(kind: str, name: str, check: _Check) -> Any:
 
 
 async def _await(kind: str, name: str, check: _Check) -> Any:
-    """As `_wait`, but the job is suspended only when none of its branches can continue."""
+    """As `_wait`, but the job is suspended only when none of its *branches*, the asyncio tasks of
+    this run, can continue."""
     run = running()
     scheduler = run.loops.scheduler()
     async with scheduler.calling(kind, name) as key:
@@ -52,7 +54,8 @@ async def _await(kind: str, name: str, check: _Check) -> Any:
 
 
 def _unix_time(time: Time | datetime, run: Run, argument: str) -> float:
-    """Convert a datetime, or a duration from now. Raises TaskError, which names the `argument`."""
+    """Return the Unix time of a datetime, or of a duration from now. Raises TaskError, whose
+    message calls the value `argument`."""
     if isinstance(time, datetime) and time.utcoffset() is not None:
         return time.timestamp()
     with contextlib.suppress(MalformedError):
@@ -83,6 +86,7 @@ async def asleep(name: str, time: Time | datetime) -> None:
 
 
 def _check_sleep(run: Run, key: str, time: Time | datetime) -> Pending | None:
+    """Return None if the sleep is over. The first check fixes its end, which later runs reuse."""
     if key not in run.store.entries:
         run.store.note({key: _unix_time(time, run, "sleep")})
     wake_at = run.store.entries[key]
@@ -119,7 +123,7 @@ async def areceive(name: str, type: Any = Any, *, timeout: Timeout = None) -> An
 
 
 def _check_receive(run: Run, key: str, name: str, annotation: Any, timeout: Timeout) -> Any:
-    if isinstance(annotation, Time | datetime):
+    if isinstance(annotation, Time | datetime):     # as in receive("payment", 60)
         raise TaskError(f"the second argument of receive must be a type, not {annotation!r:.100}: "
                         "pass a time as timeout=")
     return run.inbox.receive(key, name, annotation, _deadline(timeout, run))
@@ -164,6 +168,7 @@ async def agather(name: str, calls: Iterable[Call[Any]], errors: bool = False, *
 
 def _check_gather(run: Run, key: str, calls: list[Call[Any]], accepts_errors: bool,
                   timeout: Timeout) -> list[Any] | Pending:
+    """Return the children's results in the order of `calls`, or Pending."""
     entry = children.gather(run.store, key, calls, accepts_errors, _deadline(timeout, run),
                             inherited_groups=run.body.get("groups"))
     if isinstance(entry, Pending):
@@ -177,9 +182,10 @@ def _check_gather(run: Run, key: str, calls: list[Call[Any]], accepts_errors: bo
             warn(f"job {run.message.id}: the calls of {key!r:.100} have changed since they were "
                  "enqueued, and it returns the results of the earlier calls: get the items from a "
                  "step")
-    if not positions:
+    if not positions:           # the calls cannot be matched, so use the stored order
         positions = range(len(task_names))
 
+    # A task's signature restores the type of its result.
     signatures: dict[str, Signature | None] = {
         name: task.signature for name, task in run.app_tasks.items()}
     for call in calls:          # a child may belong to another app
@@ -201,7 +207,7 @@ def _child_result(entry: children.Entry, position: int, task_name: str,
 
     data = entry["results"][position]
     exact_text = entry.get("texts", {}).get(str(position))
-    if exact_text:
+    if exact_text:      # the result has a number whose digits a float would lose
         data = scalars.loads(exact_text)
     if signature:
         return signature.decode_result(data)

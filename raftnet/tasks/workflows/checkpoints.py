@@ -2,7 +2,8 @@
 
 A job's stored state is a dict of *entries*: the result of each step, the deadline of each wait, and
 so on. docs/internals/workflows.md lists them. A *note* is a change to the entries that is not yet
-stored; the next write includes it.
+stored; the next write includes it. The entries are stored in one key, the *head*. Large ones spill
+into further keys, the *parts* (parts.py).
 
 Every transaction has the condition `leased`, so a worker that has lost the lease can neither read
 nor write the entries. A failed transaction ends the run.
@@ -71,14 +72,24 @@ class Conflict(Exception):
 
 
 class Checkpoints:
-    """The entries of one job, during one run. Any thread may use them. To change an entry, replace
-    its value instead of modifying it in place."""
+    """The entries of one job, during one run. Variables that hold an instance are named `store`.
+
+    Any thread may use the entries. Never modify one in place. Pass *changes* instead: a dict with
+    the new values by name, in which None removes an entry. These methods change or store entries:
+
+        note      changes them in memory, and sends no write
+        record    stores changes now, for a finished step; waits if the nodes' memory is full
+        save      stores changes now, in one transaction with other operations
+        flush     stores the notes, if any; unlike the others, it does not raise Leaving
+
+    `record` and `save` store the notes too.
+    """
 
     _writer: Writer         # exists once the entries are read
 
     def __init__(self, message: LeasedMessage, now: Callable[[], float]) -> None:
         self.message = message
-        self.now = now
+        self.now = now                          # returns the Unix time
         self.control = control_of(message)
         self.keys = JobKeys(message.queue, message.id)
         self.failure: Exception | None = None   # ends the run, even if the task catches it
@@ -86,7 +97,9 @@ class Checkpoints:
         self.lock = threading.RLock()
         self._entries: Entries | None = None
         self._notes: list[Entries] = []
-        self._is_in_doubt = False       # a failed write may have been executed, or the lease lost
+        # True if a failed write may have been executed, or the lease is lost. Our entries may then
+        # differ from the stored ones, so `request` sends nothing more.
+        self._is_in_doubt = False
 
     @property
     def is_read(self) -> bool:
@@ -116,7 +129,8 @@ class Checkpoints:
         """Read the entries. The same transaction reads the inbox, and any request to cancel."""
         head_item, self.inbox, stop_request = self.request(
             [{"get": self.keys.steps}, {"get": self.keys.inbox}, {"get": self.keys.stop}])
-        # A pool looks for such requests before it starts a retry, but not when a wait has ended.
+        # A pool looks for a request to cancel before it starts a retry, but not when a wait has
+        # ended, so check here. A request is empty; a key with a value is the application's own.
         if stop_request is not None and not stop_request.value:
             self.control.stop(Cause.CANCELLED)
 
@@ -131,12 +145,14 @@ class Checkpoints:
 
         head = self._renew_old_parts(stored)
         self._writer = Writer(self.keys, head, entries)
-        if entries.get(FORGIVEN, 0) >= self.message.deliveries:     # a redrive has reset the count
+        # If the job has had fewer attempts than are forgiven, a redrive has reset its deliveries.
+        if entries.get(FORGIVEN, 0) >= self.message.deliveries:
             del entries[FORGIVEN]
             self._notes.append({FORGIVEN: None})
         return entries
 
     def _check_lease(self) -> None:
+        """Raise StateRefusedError if the job has lost its lease."""
         self.request([{"get": self.keys.inbox}])        # any small operation will do
 
     def _renew_old_parts(self, stored: StoredSteps) -> Head:
@@ -149,7 +165,7 @@ class Checkpoints:
     # --- writing
 
     def note(self, changes: Entries) -> None:
-        """Change entries without a request. The next write stores them."""
+        """Change entries in memory. The next write stores them."""
         update(self.entries, changes)
         self._notes.append(changes)
 
@@ -158,14 +174,15 @@ class Checkpoints:
         self._notes.append(changes)
 
     def record(self, changes: Entries) -> None:
-        """Store the result of a step. If the nodes' memory is full, wait for room."""
+        """Store the entries of a finished step. The job has made progress, so its earlier attempts
+        are forgiven. If the nodes' memory is full, wait up to FULL_WAIT_S for room."""
         with self.lock, self.guarded():
             earlier_attempts = self.message.deliveries - 1
             if self.entries.get(FORGIVEN, 0) != earlier_attempts:
                 changes = changes | {FORGIVEN: earlier_attempts}
 
             give_up_at = time.monotonic()
-            if not self.failure:
+            if not self.failure:        # a run that has already failed tries only once
                 give_up_at += FULL_WAIT_S
             while True:
                 try:
@@ -186,7 +203,9 @@ class Checkpoints:
             return self._write(changes, list(operations), when, folds)
 
     def flush(self, *operations: Operation, folds: bool = False) -> None:
-        """Try to store the notes, as `save` does. A refusal does not end the run."""
+        """Try to store the notes together with these operations. Does nothing if this run has no
+        entries. A refusal that has changed nothing is ignored. Any other error becomes the run's
+        `failure`, but is not raised."""
         with self.lock, contextlib.suppress(Leaving), self.guarded():
             if not self.is_used:
                 return
@@ -209,14 +228,14 @@ class Checkpoints:
             changes = {WAITS: None} | changes
         all_changes = _combine([*notes, changes])
         if all_changes.get(WAITS) == entries.get(WAITS):
-            all_changes.pop(WAITS, None)        # or the parts would grow with each wake-up
+            all_changes.pop(WAITS, None)    # repeating it would grow the parts at each wake-up
 
         plan = self._writer.plan(all_changes, operations, self.now(), folds)
         for operation in plan.early_puts:
             self.request([operation])
         results = self.request([*operations, *plan.operations], when)
 
-        self._writer.commit(plan)
+        self._writer.mark_executed(plan)
         update(entries, changes)
         del self._notes[:len(notes)]
         return results[:len(operations)]
@@ -251,8 +270,9 @@ class Checkpoints:
             self.execute(batch)
 
     def request(self, operations: list[Operation], when: Operation | None = None) -> list[Any]:
-        """Run a transaction, if the job still has its lease. Unlike `execute`, this raises the
-        cluster's error, so call it inside `guarded`."""
+        """Run a transaction, if the job still has its lease. Raises Conflict unless the condition
+        `when` holds. Unlike `execute`, this raises the cluster's error, so call it inside
+        `guarded`."""
         if self._is_in_doubt:
             raise Leaving
         conditions: list[Operation] = [{"leased": self.message}]
@@ -270,8 +290,9 @@ class Checkpoints:
 
     @contextlib.contextmanager
     def guarded(self) -> Iterator[None]:
-        """End the run if a request inside this block fails. If the request can never succeed, the
-        job is rejected. An outage only delays the requests, even after the soft limit."""
+        """End the run if a request inside this block fails: keep the error as `failure`, and raise
+        Leaving. If the request can never succeed, the job is rejected. During an outage, requests
+        are retried, even after the job's soft time limit."""
         try:
             with outages.retrying_until(self.message, _is_stopped):
                 yield

@@ -2,14 +2,17 @@
 
 A transaction cannot store the ids that it creates. So the children are enqueued with the longest
 delay, together with a *marker*: a key that their field `parent` names. Then their ids are stored,
-they are promoted, and the marker is deleted. A run that finds no stored ids searches the queues for
-the marker's name. If the parent ends before it has promoted its children, they find the marker
-after their delay, and are dropped.
+they are promoted, which ends their delay, and the marker is deleted. A run that finds no stored ids
+searches the queues for the marker's name. If the parent ends before it has promoted its children,
+they find the marker after their delay, and are dropped.
 
-The children's job keys say whether they have ended. The parent asks its last pending child to wake
-it, through that child's key `awaited`. That only shortens the wait: the parent also checks by time.
+Each child's *job key* (`JobKeys.result`) has its state and result. The parent asks its last pending
+child to wake it, through that child's key `awaited`. That only shortens the wait: the parent also
+wakes up periodically.
 
-docs/internals/workflows.md lists the fields of a gather's entry.
+A parameter `key` is the name of a gather's entry, such as "gather pages". The entry's fields show
+how far the gather is: it has `marker` until the children are started, and in the end `results`, or
+`late` after a timeout. docs/internals/workflows.md lists all fields.
 """
 
 import contextlib
@@ -70,7 +73,7 @@ def gather(store: Checkpoints, key: str, calls: Sequence[Call[Any]], accepts_err
     """Take a gather as far as possible, from wherever an earlier run has stopped.
 
     Returns its entry if it has finished, or else Pending. Raises ChildError or TimedOut.
-    `inherited_groups` is the field `groups` of the job's own message."""
+    `inherited_groups` is the field `groups` of the job's own message: its ancestors' groups."""
     with store.guarded():
         if key not in store.entries:
             _enqueue_children(store, key, calls, deadline, inherited_groups)
@@ -96,7 +99,7 @@ def gather(store: Checkpoints, key: str, calls: Sequence[Call[Any]], accepts_err
 def _enqueue_children(store: Checkpoints, key: str, calls: Sequence[Call[Any]],
                       deadline: float | None, inherited_groups: object) -> None:
     """Enqueue the children with the longest delay, in one transaction with the marker and the
-    gather's entry. Their ids are only noted."""
+    gather's entry. Their ids are added to the entry in memory; `_start_children` stores them."""
     message = store.message
     now = store.now()
     marker = store.keys.children_marker(message.delivery, next(_marker_numbers))
@@ -119,7 +122,7 @@ def _enqueue_children(store: Checkpoints, key: str, calls: Sequence[Call[Any]],
 
 
 def _run_lengths(names: Iterator[str]) -> list[list[Any]]:
-    """Compress repeated names to pairs of a name and a count. `expanded` is the inverse."""
+    """Compress a, a, b to [[a, 2], [b, 1]]. `expanded` is the inverse."""
     return [[name, len(list(repeats))] for name, repeats in itertools.groupby(names)]
 
 
@@ -147,7 +150,8 @@ def _check_options(message: LeasedMessage, key: str, enqueues: list[Operation],
         raise TaskError(f"{key}: a child cannot have a delay, a dedup id or its parent's group: "
                         "remove that option")
 
-    # Each waiting ancestor occupies one of its group's places.
+    # Each waiting ancestor counts towards its group's limit. If the ancestors alone reach the
+    # limit, the child is never delivered.
     occupied = Counter((queue, group) for queue, group in ancestor_groups)
     for queue, group in child_groups & occupied.keys():
         limit = message.client.queue(queue).describe().settings[Setting.GROUP_LIMIT]
@@ -161,8 +165,9 @@ def _start_children(store: Checkpoints, key: str) -> None:
     entry = store.entries[key]
     if "ids" not in entry:      # the run that enqueued them has died before it could store them
         entry = entry | {"ids": _search_ids(store, entry)}
-        if not all(entry["ids"]):
-            store.save({key: None})         # the others keep their marker, so they never run
+        if not all(entry["ids"]):       # a child no longer exists
+            # Forget the gather. The marker stays, so the remaining children never run.
+            store.save({key: None})
             raise ChildError(f"{key}: children were removed before they could start: redrive this "
                              "job to start all of them again")
     store.save({key: entry})
@@ -174,7 +179,8 @@ def _start_children(store: Checkpoints, key: str) -> None:
 def _search_ids(store: Checkpoints, entry: Entry) -> list[int]:
     """Search the delayed messages for the gather's marker, and return the children's ids in the
     order of the calls. A child that no longer exists has the id 0."""
-    # The queue's name may have escapes in JSON, so search only for the rest, up to the quote.
+    # The marker is QUEUE/steps/ID/DELIVERY.N. JSON may have escaped QUEUE, so leave that out. The
+    # closing quote keeps N = 1 from matching N = 10.
     _, folder, name = entry["marker"].rpartition(STEPS.folder)
     search_text = f'{folder}{name}"'
     queues = expanded(entry["queues"])
@@ -188,7 +194,7 @@ def _search_ids(store: Checkpoints, entry: Entry) -> list[int]:
 
 def _collect_results(store: Checkpoints, key: str, accepts_errors: bool) -> Pending | None:
     """Store the results if all children have ended, or else the timeout if it has come. Otherwise
-    return Pending."""
+    return Pending. Raises ChildError if a child has failed, unless `accepts_errors` is true."""
     entry = store.entries[key]
     now = store.now()
     deadline = entry.get("until", math.inf)
@@ -212,8 +218,8 @@ def _collect_results(store: Checkpoints, key: str, accepts_errors: bool) -> Pend
         _raise_if_any_failed(key, children, outcomes)
     changes = {key: _finished_entry(entry, outcomes)}
     if len(children) <= OPERATIONS_MAX:
-        store.save(changes, *_delete_job_keys(entry))
-    else:
+        store.save(changes, *_job_key_deletes(entry))
+    else:       # too many deletes for one transaction, so leave them to `_clean_up_children`
         store.save(changes | _left_entry(key, entry))
     return None
 
@@ -277,20 +283,22 @@ def _finished_entry(entry: Entry, outcomes: list[JobOutcome]) -> Entry:
 
 
 def _left_entry(key: str, entry: Entry) -> Entry:
-    """Return the entry that keeps a gather's children until `_clean_up_children` has run."""
+    """Return the entry "left KEY", which lists the children that are left to clean up. If this run
+    dies before `_clean_up_children` has finished, the next run finds them there."""
     return {_LEFT + key: {"queues": entry["queues"], "ids": entry["ids"]}}
 
 
 def _clean_up_children(store: Checkpoints, key: str, has_timed_out: bool) -> None:
-    """Delete any job keys that a finished gather has left. After a timeout, first cancel the
-    children that have not started."""
+    """Delete the job keys of the children in the entry "left KEY", if it exists. After a timeout,
+    first cancel the children that are not running."""
     left = store.entries.get(_LEFT + key)
     if not left:
         return
-    if has_timed_out:       # not in a transaction, which one running child would abort
+    if has_timed_out:
+        # These are separate requests, because one running child would abort a transaction.
         for queue, ids in _ids_by_queue(left).items():
             store.message.client.queue(queue).cancel(ids)
-    store.execute_all(_delete_job_keys(left))
+    store.execute_all(_job_key_deletes(left))
     store.note({_LEFT + key: None})
 
 
@@ -301,7 +309,7 @@ def _ids_by_queue(entry: Entry) -> dict[str, list[int]]:
     return ids_by_queue
 
 
-def _delete_job_keys(entry: Entry) -> list[Operation]:
+def _job_key_deletes(entry: Entry) -> list[Operation]:
     return [{"delete": child.result} for child in children_of(entry)]
 
 
@@ -314,11 +322,12 @@ def ask_to_wake(parent: JobKeys, child: JobKeys, seconds: float) -> Operation:
     return {"put": child.awaited, "json": [parent.queue, parent.id], "ttl": seconds}
 
 
-def wake_if_ended(parent: LeasedMessage, awaited: list[JobKeys]) -> None:
-    """End the wait that a parent has just begun, if a child has ended too early to wake it."""
+def wake_if_ended(parent: LeasedMessage, awaited_children: list[JobKeys]) -> None:
+    """Wake a parent that has just been suspended, if a child has ended before it could see the
+    parent's request to be woken. If this fails, the parent wakes up after its delay."""
     client = parent.client
     with contextlib.suppress(RaftnetError):
-        for child in awaited:
+        for child in awaited_children:
             if client.queue(child.queue).job(child.id).state() != "pending":
                 client.execute([{"delete": child.awaited}])
                 client.queue(parent.queue).promote(parent.id)
@@ -331,9 +340,11 @@ def is_orphan(store: Checkpoints, marker: str) -> bool:
     """Return whether this child was delivered only because its longest delay has passed: its parent
     has never started it."""
     sent = store.message.sent
-    if sent is None or time.time() - sent < DELAY_MAX_S - DAY_S:    # saves the request below
+    # A younger message cannot have waited out that delay, so it needs no request.
+    if sent is None or time.time() - sent < DELAY_MAX_S - DAY_S:
         return False
     (marker_item,) = store.execute([{"get": marker}])
+    # A child with entries has run before, so its parent has started it.
     return marker_item is not None and not store.entries
 
 
@@ -350,7 +361,8 @@ def take_wake_request(child: LeasedMessage) -> list[Operation]:
 
 
 def wake_parent(child: LeasedMessage, request: KeyItem | None) -> None:
-    """End the wait of the parent that has made this request. If that fails, its timer does."""
+    """Wake the parent that has asked for it. `request` is the child's key `awaited`, if it exists.
+    If this fails, the parent wakes up after its delay."""
     if request is not None:
         queue, id = request.json()
         with contextlib.suppress(RaftnetError):

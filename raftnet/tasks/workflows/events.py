@@ -5,7 +5,13 @@ only if the inbox still has the version at which it read the events. So either t
 event, or the sender sees the job waiting, and wakes it.
 
 The entry of a `receive` is `{"until": deadline}` while it waits. It becomes `{"value": ...}` when
-the event arrives, or `{}` after the timeout.
+the event arrives, or `{}` after the timeout. In this module, `entry_key` is the name of that entry,
+such as "receive payment", and `event_key` is the cluster's key that the sender writes.
+
+An event is *unfit* if its value does not have the type that `receive` expects. Unless the task
+catches the TaskError, the job becomes a dead letter, and `reopen` moves the value to the entry
+"unfit receive NAME". The user can then redrive the job, and either send the event again or deploy
+a corrected type.
 """
 
 import contextlib
@@ -31,21 +37,22 @@ _CONSUMED = b""         # the value of an event's key once the job has stored th
 
 
 class _Receive(NamedTuple):
-    """One call of `receive`: the key of its entry, and the name of its event."""
+    """One call of `receive`. `name` is the name of its event."""
 
-    key: str
+    entry_key: str
     name: str
 
 
 class Inbox:
-    """The events of one job, during one run. Set `is_fresh` to False to see newer ones."""
+    """The events of one job, during one run. They are cached: set `is_fresh` to False to make the
+    next `receive` look for new ones."""
 
     def __init__(self, store: Checkpoints) -> None:
         self.is_fresh = False
         self._store = store
         self._events: dict[bytes, bytes] = {}       # the values of the events' keys
         self._listed_version: int | None = None     # the inbox's version before the last listing
-        self._unfit: dict[BaseException, _Receive] = {}     # by the TaskError that they raised
+        self._unfit: dict[BaseException, _Receive] = {}     # failed calls, by their TaskError
 
     @property
     def is_used(self) -> bool:
@@ -60,7 +67,7 @@ class Inbox:
         return {"kv": self._store.keys.inbox, "version": self._listed_version or 0}
 
     def refresh(self) -> None:
-        """Read the events, if there are new ones."""
+        """Read the inbox key. If its version has changed, read the events too."""
         store = self._store
         client = store.message.client
         with store.guarded():
@@ -76,30 +83,32 @@ class Inbox:
 
     # --- receiving
 
-    def receive(self, key: str, name: str, annotation: Any, deadline: float | None) -> Any:
+    def receive(self, entry_key: str, name: str, annotation: Any, deadline: float | None) -> Any:
         """Return the event's value, or Pending. Raises TimedOut, or TaskError for a wrong value."""
         try:
-            entry = self._take_event(key, name, deadline)
+            entry = self._take_event(entry_key, name, deadline)
             if isinstance(entry, Pending):
-                return self._retry_unfit_event(key, name, annotation, entry)
+                return self._retry_unfit_event(entry_key, name, annotation, entry)
             return decode(name, entry, annotation)
         except TaskError as error:
-            self._unfit[error] = _Receive(key, name)
+            self._unfit[error] = _Receive(entry_key, name)
             raise
 
-    def _take_event(self, key: str, name: str, deadline: float | None) -> dict[str, Any] | Pending:
+    def _take_event(self, entry_key: str, name: str,
+                    deadline: float | None) -> dict[str, Any] | Pending:
         """Store the event in its entry, unless an earlier run has, and return that entry. Returns
         Pending if the event has not arrived. Raises TimedOut."""
         store = self._store
         with store.guarded():       # an invalid name rejects the job
             event_key = store.keys.event(name)
-        entry = store.entries.get(key)
-        is_timeout_new = entry == {"until": None} and deadline is not None      # after a deploy
+        entry = store.entries.get(entry_key)
+        # A deploy may have added a timeout to a `receive` that is already waiting without one.
+        is_timeout_new = entry == {"until": None} and deadline is not None
         if entry is None or is_timeout_new:
-            store.note({key: {"until": deadline}})
+            store.note({entry_key: {"until": deadline}})
 
-        while "until" in store.entries[key]:
-            until = store.entries[key]["until"]
+        while "until" in store.entries[entry_key]:      # neither a value nor a timeout is stored
+            until = store.entries[entry_key]["until"]
             if event_key not in self._events and not self.is_fresh:
                 self.refresh()
             data = self._events.get(event_key)
@@ -107,54 +116,62 @@ class Inbox:
             if data is None and not is_due(until, now):
                 return Pending(until or now + DELAY_MAX_S, event=name)
             try:
-                self._store_outcome(key, name, event_key, data)
+                self._store_outcome(entry_key, name, event_key, data)
             except Conflict:        # the event has arrived just before the timeout was stored
-                self._listed_version = None
+                self._listed_version = None     # the next iteration must list the events
                 self.is_fresh = False
 
-        entry = store.entries[key]
+        entry = store.entries[entry_key]
         if "value" not in entry:
             raise TimedOut(f"the event {name!r} did not arrive in time: catch TimeoutError to "
                            "continue without it")
         return entry
 
-    def _store_outcome(self, key: str, name: str, event_key: bytes, data: bytes | None) -> None:
-        """Store the event's data, or the timeout if there is none. The event's key stays, so that
-        later senders are refused. Raises Conflict."""
+    def _store_outcome(self, entry_key: str, name: str, event_key: bytes,
+                       data: bytes | None) -> None:
+        """Store the event's data, or the timeout if `data` is None. The event's key is emptied but
+        stays, so that later senders are refused. Raises Conflict if the event arrives before the
+        timeout is stored."""
         entry = {}
-        if data:
+        if data:        # a key that is already _CONSUMED has no value, so it counts as a timeout
             entry = _entry_for(name, data)
         condition = None
         if data is None:
             condition = {"kv": event_key, "absent": True}
-        self._store.save({key: entry}, put(event_key, _CONSUMED), when=condition)
+        self._store.save({entry_key: entry}, put(event_key, _CONSUMED), when=condition)
         self._events[event_key] = _CONSUMED
 
     def reopen(self, error: BaseException) -> None:
-        """If an event of the wrong type has failed the job, let the job wait for that event again
-        after a redrive. The wrong value moves to an `unfit` entry."""
+        """If an unfit event has caused `error`, which fails the job, undo its `receive`: move the
+        value to the `unfit` entry, and delete the event's key. After a redrive, the job then waits
+        again, and the event can be sent again."""
         if isinstance(error, BaseExceptionGroup):
             for member in error.exceptions:
                 self.reopen(member)
         elif isinstance(error, TaskError) and error in self._unfit:
             store = self._store
-            key, name = self._unfit.pop(error)
-            with contextlib.suppress(Leaving):
-                changes = {key: None, TIME + key: None, _UNFIT + key: store.entries.get(key)}
+            entry_key, name = self._unfit.pop(error)
+            with contextlib.suppress(Leaving):      # the write has failed, but so has the job
+                changes = {entry_key: None, TIME + entry_key: None,
+                           _UNFIT + entry_key: store.entries.get(entry_key)}
                 store.save(changes, {"delete": store.keys.event(name)})
 
-    def _retry_unfit_event(self, key: str, name: str, annotation: Any, pending: Pending) -> Any:
-        """Return the value that `reopen` has set aside, if a deploy has since changed the expected
-        type so that the value fits. Otherwise return `pending`."""
-        entry = self._store.entries.get(_UNFIT + key, {})
+    def _retry_unfit_event(self, entry_key: str, name: str, annotation: Any,
+                           pending: Pending) -> Any:
+        """If an earlier run has received an unfit value for this event, try that value again,
+        because a deploy may have corrected `annotation`. If it fits now, store it as received and
+        return it. Otherwise return `pending`, so that the job waits for a new event."""
+        entry = self._store.entries.get(_UNFIT + entry_key, {})
         if "value" not in entry:
             return pending
         event_key = self._store.keys.event(name)
         try:
             value = decode(name, entry, annotation)
-            self._store.save({key: entry, _UNFIT + key: None}, put(event_key, _CONSUMED),
-                             when={"kv": event_key, "absent": True})
+            self._store.save({entry_key: entry, _UNFIT + entry_key: None},
+                             put(event_key, _CONSUMED), when={"kv": event_key, "absent": True})
         except (TaskError, Conflict):
+            # TaskError: the value still does not fit. Conflict: a new event has just arrived, and
+            # the next check takes that one instead.
             return pending
         self._events[event_key] = _CONSUMED
         return value
@@ -170,6 +187,8 @@ class Inbox:
         store = self._store
         if not names and store.inbox is None:
             return []
+        # `id` makes the value differ from that of any other delivery. By `attempts`, a sender tells
+        # this wait from the backoff after a later failure, which it must not end.
         state = {"id": store.message.delivery, "waits": names,
                  "attempts": store.message.deliveries - 1}
         return [put(store.keys.inbox, dumps(state))]
@@ -193,7 +212,10 @@ class Inbox:
 
 
 def encode(name: str, value: object) -> bytes:
-    """Return the JSON of an event, in an envelope if it has notes. Raises TypeError."""
+    """Return the JSON of an event. Raises TypeError.
+
+    If JSON loses something of the value, a note carries that (serialization/notes.py). Both then
+    go into an *envelope*: `{"value": ..., "raftnet_notes": ...}`."""
     data, note = values.encode_by_class(value, f"the event {name!r:.100}")
     if note or _is_envelope(data):      # a value that looks like an envelope needs a real one
         return dumps({"value": data, notes.FIELD: notes.pack(note)})
@@ -204,7 +226,7 @@ def decode(name: str, entry: dict[str, Any], annotation: Any) -> Any:
     """Return the value of a received event. Raises TaskError."""
     try:
         data = entry["value"]
-        if "text" in entry:
+        if "text" in entry:     # the original JSON, with the exact digits of its numbers
             data = scalars.loads(entry["text"])
         note = notes.unpack(entry.get(notes.FIELD))
         return values.decode(data, annotation, f"the event {name!r}", note, values.READING_STORED)
@@ -217,7 +239,8 @@ def _is_envelope(data: Any) -> bool:
 
 
 def _entry_for(name: str, data: bytes) -> dict[str, Any]:
-    """Return the entry that stores an event. Any program may have sent it. Raises TaskError."""
+    """Parse an event's data, and return the entry that stores it. Raises TaskError for invalid
+    JSON, which is possible because any program may have sent the event."""
     try:
         text = data.decode(json.detect_encoding(data), "surrogatepass")
         parsed = scalars.loads(text)

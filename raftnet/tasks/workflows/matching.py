@@ -42,9 +42,13 @@ def digests(calls: Sequence[Call[Any]]) -> str:
 def result_positions(key: str, stored: str, calls: Sequence[Call[Any]]) -> Sequence[int] | None:
     """Return, for each call, the position of its result among the stored results.
 
-    `stored` is the text that `digests` returned in the first run. Returns None if the calls have
-    changed since, and the caller uses the stored order. Raises TaskError if that order would
-    certainly pair a call with another call's result."""
+    `stored` is the text that `digests` returned in the first run. If that run had the calls A, B
+    and C, the outcome is:
+
+        C, A, B     [2, 0, 1]
+        B, C, D     TaskError, because there is a new call and an old call has moved
+        A, B        None, as for any other change; the caller then uses the stored order
+    """
     current = digests(calls)
     if stored == current:
         return range(len(calls))
@@ -55,9 +59,12 @@ def result_positions(key: str, stored: str, calls: Sequence[Call[Any]]) -> Seque
         if Counter(old) == Counter(new):
             return _positions_in(old, new)
 
+    # `old` and `new` are now without the options.
     in_both = (Counter(old) & Counter(new)).total()
     in_same_position = sum(before == now for before, now in zip(old, new, strict=False))
-    if in_same_position < in_both < len(new):
+    has_moved_call = in_same_position < in_both
+    has_new_call = in_both < len(new)
+    if has_moved_call and has_new_call:
         raise TaskError(f"{key:.80}: the calls have changed since they were enqueued, so results "
                         "would go to the wrong items: get the items from a step")
     return None

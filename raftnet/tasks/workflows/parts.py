@@ -1,9 +1,10 @@
 """Writer: plans the puts that store a job's entries, in one key or in parts.
 
-Small entries are one JSON object in the key `steps`, the *head*, which each change rewrites. That
-would be slow for large entries, so they become a text with one line of JSON for each write. The end
-of that text, the *tail*, stays in the head. The rest moves to *parts*, keys that are written once.
-To *fold* is to go back from parts to one key.
+While the entries are small in total, they are one JSON object in the key `steps`, the *head*, which
+each change rewrites. That would be slow for large entries, so they become a text to which each
+write appends one line of JSON with its changes. The end of that text, the *tail*, stays in the
+head. The rest moves to *parts*, keys that are written once. To *fold* is to go back from parts to
+one key.
 """
 
 from typing import NamedTuple
@@ -22,10 +23,11 @@ from raftnet.wire.reservedkeys import JobKeys
 TOTAL_BYTES_MAX = 64 << 20
 WHOLE_BYTES = 16 << 10      # up to this size, there are no parts
 PART_BYTES_MIN = 4 << 10    # a shorter tail stays in the head
-_REQUEST_BYTES = 3 << 19    # of values and messages; a request has room for 2 MiB
+_REQUEST_BYTES = 3 << 19    # 1.5 MiB for the values and messages of a request, whose limit is 2 MiB
 _SEPARATOR = b", "
 
-# By name, each entry as a member of a JSON object, followed by _SEPARATOR. None removes the entry.
+# By name, each entry as a member of a JSON object, followed by _SEPARATOR: b'"step a": [1], '.
+# None removes the entry.
 _Members = dict[str, bytes | None]
 
 
@@ -38,11 +40,12 @@ class Plan(NamedTuple):
     operations: list[Operation]     # for the transaction
     head: Head
     changed_members: _Members
-    size: int
+    size: int                       # of all entries, in bytes
 
 
 class Writer:
-    """Mirrors the entries that the cluster has. Only `commit` changes it."""
+    """Plans writes from an encoded copy of the stored entries. It sends no requests: the caller
+    executes each plan, and then calls `mark_executed`."""
 
     def __init__(self, keys: JobKeys, head: Head, entries: Entries) -> None:
         self.head = head
@@ -60,8 +63,8 @@ class Writer:
     def plan(self, changes: Entries, others: list[Operation], now: float, folds: bool) -> Plan:
         """Plan a write that shares its transaction with the operations `others`.
 
-        Small entries use one key. So do larger ones that fit, if `folds` is true or this is the
-        run's first write. Raises RefusedError if the entries are too large."""
+        Up to WHOLE_BYTES, the entries use one key. So do larger ones that fit, if `folds` is true
+        or this is the run's first write. Raises RefusedError if the entries are too large."""
         changed: _Members = {}
         size = self._size
         for name, entry in changes.items():
@@ -83,14 +86,16 @@ class Writer:
         return self._plan_parts(changed, size, room, now)
 
     def _plan_one_key(self, changed: _Members, size: int) -> Plan:
+        """Put all entries into the head, and delete any parts."""
         whole = self._encode_all(changed)
         operations = [put(self._keys.steps, whole), *self.delete_parts()]
         return Plan([], operations, Head(whole), changed, size)
 
     def _plan_parts(self, changed: _Members, size: int, room: int, now: float) -> Plan:
-        """Append a line to the tail, and move a tail that has become long to new parts."""
+        """Append the changes to the tail as one line, and move a tail that has become long to new
+        parts. `room` is the number of bytes that the transaction has left for them."""
         head = self.head
-        if head.parts:
+        if head.parts:      # a removed entry is written as null
             members = [member or _encode_member(name, None) for name, member in changed.items()]
             text = head.tail + _json_object(members) + b"\n"
         else:       # the first line has all entries
@@ -111,8 +116,8 @@ class Writer:
             return Plan(part_puts, [head_put], head, changed, size)
         return Plan([], [*part_puts, head_put], head, changed, size)
 
-    def commit(self, plan: Plan) -> None:
-        """Note that the plan's operations have been executed."""
+    def mark_executed(self, plan: Plan) -> None:
+        """Update the copy of the entries, after the cluster has executed the plan."""
         self.head = plan.head
         self._size = plan.size
         self._has_written = True
@@ -130,7 +135,7 @@ class Writer:
 
 
 def put(key: str | bytes, value: bytes) -> Operation:
-    """Return the operation that stores one of a workflow's keys."""
+    """Return the operation that stores one of a workflow's keys, with their usual ttl."""
     return {"put": key, "value": value, "ttl": KEPT_S}
 
 

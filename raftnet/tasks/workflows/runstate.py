@@ -21,7 +21,8 @@ DELAY_MIN_S = 0.001     # the shortest delay of a message
 
 
 class TimedOut(Reject, TimeoutError):
-    """The stored timeout of a wait. It is a Reject, because a retry would raise it again."""
+    """A wait has timed out. That outcome is stored, so a retry would raise this again. Therefore it
+    is a Reject."""
 
     __module__ = "raftnet.tasks.progress"        # see ../formerlayout.py
 
@@ -42,7 +43,7 @@ class Step:
 
     key: str
     began: float
-    blocked_calls: int = 0       # how many steps and waits inside its function are blocked
+    blocked_calls: int = 0      # the async steps and waits in its function that await their turn
 
 
 Check = Callable[[], Any]       # returns the value of a wait, or Pending
@@ -65,18 +66,19 @@ class RunState:
         self.waits: dict[str, Pending] = {}     # by key; if there is any, the job is suspended
         self.running: set[Step] = set()
         self.reached: set[str] = set()          # the keys of the steps and waits called so far
-        self.has_returned = False               # only the branches of the function are left
+        self.has_returned = False               # the task's function; its branches may still run
         self._used_names: set[str] = set()
 
     @property
     def is_ending(self) -> bool:
-        """Whether only the running steps may still continue."""
+        """Whether the run may only finish its running steps, because the function has returned, the
+        job must wait, or a checkpoint has failed."""
         return self.has_returned or bool(self.waits) or self.store.failure is not None
 
     @contextlib.contextmanager
     def named(self, kind: str, name: str) -> Iterator[str]:
         """Reserve a name for a step or wait, and yield its key. After an exception the name is free
-        again, so that the task can retry the step."""
+        again, so that the task can retry the step. Raises Leaving if the run is ending."""
         if self.is_ending and not self._is_inside_running_step():
             raise Leaving
         if not isinstance(name, str):
@@ -92,12 +94,15 @@ class RunState:
             yield key
         except BaseException as error:
             # A wait's timeout is stored, so a loop that tried the same wait again would never end.
+            # Keeping the name makes its second try raise TaskError instead.
             is_stored_timeout = kind != "step" and isinstance(error, TimedOut)
             if not is_stored_timeout:
                 self._used_names.discard(name)
             raise
 
     def _is_inside_running_step(self) -> bool:
+        """Return whether the calling code is inside a running step, and no checkpoint has failed.
+        Such code may call further steps and waits, so that the step can finish."""
         steps = enclosing_steps.get()
         if self.store.failure is not None or not steps:
             return False
@@ -116,12 +121,13 @@ class RunState:
             enclosing_steps.reset(token)
 
     def abandon(self, steps: tuple[Step, ...]) -> None:
-        """Note that Leaving is raised inside these steps. They must not continue or be stored."""
+        """Stop counting these steps as running, because Leaving is raised inside them. They are
+        then not stored, even if their functions catch it."""
         self.running.difference_update(steps)
 
     def time_entry(self, key: str, began: float, has_ended: bool = True) -> Entries:
         """Return the entry with the start and duration of a step or wait, followed by the key of
-        the step around it, if there is one."""
+        the step around it, if there is one: `{"time step pay": [start, seconds, "step order"]}`."""
         duration_s = None
         if has_ended:
             duration_s = round(self.store.now() - began, 3)
@@ -132,8 +138,8 @@ class RunState:
         return {TIME + key: value}
 
     def check(self, key: str, check: Check) -> Any:
-        """Call a wait's `check` and return its result. Note the time at which the wait begins or
-        ends."""
+        """Call a wait's `check` and return its result. The wait's time entry gets its start at the
+        first check, and its duration at the check that ends it."""
         store = self.store
         with store.lock:
             if TIME + key not in store.entries:
@@ -148,11 +154,11 @@ class RunState:
                 has_ended = True
                 raise
             finally:
-                if has_ended and duration_s is None:
+                if has_ended and duration_s is None:    # a later run keeps the first duration
                     store.note(self.time_entry(key, began))
 
     def deadline(self, key: str) -> float:
-        """Return the stored end of a wait, or minus infinity if it has none."""
+        """Return the stored deadline of a wait, for sorting. A wait without one sorts first."""
         entry = self.store.entries.get(key)
         if isinstance(entry, dict):     # of receive or gather; the entry of a sleep is its end
             return entry.get("until") or -math.inf

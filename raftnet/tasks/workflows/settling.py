@@ -17,7 +17,7 @@ from raftnet.tasks.workflows.runstate import DELAY_MIN_S, Pending
 
 _OPERATIONS_MAX = MachineConfig().execute_operations_max
 _WAKE_REQUESTS_MAX = 100    # in the transaction that releases the message; others are sent before
-_DELETE_TRIES = 3           # each event that arrives meanwhile spoils one try
+_DELETE_TRIES = 3           # a try fails if an event arrives after the events were listed
 
 
 def suspend(store: Checkpoints, inbox: Inbox, waits: dict[str, Pending]) -> None:
@@ -37,7 +37,7 @@ def suspend(store: Checkpoints, inbox: Inbox, waits: dict[str, Pending]) -> None
         condition = None
         if event_names:
             condition = inbox.unchanged
-        with contextlib.suppress(Conflict):
+        with contextlib.suppress(Conflict):     # an event has arrived since they were read
             store.save({WAITS: list(waits)}, *operations, when=condition, folds=True)
             children.wake_if_ended(store.message, awaited_children)
             return
@@ -49,8 +49,9 @@ def suspend(store: Checkpoints, inbox: Inbox, waits: dict[str, Pending]) -> None
 def succeed(store: Checkpoints, inbox: Inbox, operations: list[Operation]) -> list[Any]:
     """Run the transaction that acknowledges the message, and return the results of its operations.
 
-    The same transaction deletes the job's keys. If this run has not read them, or there are too
-    many, the pool deletes them later (client/workers/pool/sweeping.py)."""
+    `operations` includes the ack. The same transaction deletes the job's keys. If this run has not
+    read them, there are too many, or events keep arriving, the pool deletes them later
+    (client/workers/pool/sweeping.py)."""
     if not store.is_used:
         return store.execute(operations)
 
@@ -72,6 +73,7 @@ def prepare_retry(store: Checkpoints, inbox: Inbox) -> None:
     """Try to leave the keys of a failed job ready for its retry.
 
     Storing the notes keeps the deadlines, so that no wait starts again. Folding the parts lets a
-    worker of 0.1.0 take the job. Announcing no events keeps senders from ending the backoff."""
+    worker of 0.1.0, which cannot read parts, take the job. Announcing that the job waits for no
+    event keeps senders from waking it during its backoff."""
     if not store.message.settled:
         store.flush(*inbox.announce([]), folds=True)
