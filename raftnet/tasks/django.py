@@ -77,7 +77,7 @@ class Backend(BaseTaskBackend):
         super().__init__(alias, params)
         options = _DEFAULTS | self.options
         if "RETRIES" not in self.options and options["ATTEMPTS"] is None:
-            options["RETRIES"] = 0
+            options["RETRIES"] = 0      # by default, a task's first exception fails it
         self.retries = options["RETRIES"]
         self.modules = options["MODULES"]
         self.on_commit = options["ON_COMMIT"]
@@ -99,13 +99,14 @@ class Backend(BaseTaskBackend):
             raise ImproperlyConfigured(str(error)) from None
 
     def bind(self, task: Any, args: Any, kwargs: Any, sent: float | None = None) -> Call[Any]:
-        """Return the call of a task. `sent` is the Unix time of the enqueue.
+        """Return the Call that enqueues a task with these arguments.
 
-        The call has no delay. If it arrives before the task's `run_after`, the worker delays it.
+        `sent` is the Unix time of the enqueue. The call has no delay: if it arrives before the
+        task's `run_after`, the worker delays it.
         """
         self.validate_task(task)
         path = task.module_path
-        # A worker would find the task in the same way. Fail now, and not after hours of retries.
+        # Look the task up as a worker will, to fail now and not after hours of retries.
         if self.find(path) is None:
             raise ImproperlyConfigured(f"a worker cannot find the task {path!r:.200}: assign it to "
                                        "a variable of the module that defines its function")
@@ -205,13 +206,14 @@ class _StoredJob(NamedTuple):
     is_running: bool
 
 
-def _read_job(client: Client, name: str, id: str) -> _StoredJob:
-    """Read the job with this id in the queue with this name. Raises LookupError if it is gone."""
-    # The message is read first, because a record is written before its message leaves the queue.
-    queue = client.queue(name)
+def _read_job(client: Client, queue_name: str, id: str) -> _StoredJob:
+    """Read a job's state and its record. Raises LookupError if the job is gone."""
+    # A record is written before its message leaves the queue. So by reading the message first, we
+    # cannot miss both.
+    queue = client.queue(queue_name)
     _, messages = queue.inspect(1, id=int(id))
     state, outcome = queue.job(int(id)).outcome(0)
-    record_item = client.kv_get(JobKeys(name, int(id)).django_record)
+    record_item = client.kv_get(JobKeys(queue_name, int(id)).django_record)
 
     body: dict[str, Any] = {}
     is_leased = False
@@ -223,6 +225,7 @@ def _read_job(client: Client, name: str, id: str) -> _StoredJob:
         raise LookupError("it has expired, or was cancelled before it started")
     if record_item:
         return _StoredJob(state, outcome, record_item.json(), is_running=is_leased)
+    # No attempt has started, so only the message describes the task.
     return _StoredJob(state, outcome, new_record(body), is_running=False)
 
 
@@ -242,7 +245,7 @@ def _our_backends() -> list[Backend]:
     return sorted(backends, key=lambda backend: backend.alias != "default")
 
 
-def _write_result(result: Any) -> dict[str, Any]:
+def _result_to_json(result: Any) -> dict[str, Any]:
     """Return a TaskResult as JSON values, so that a step can store the result of an enqueue."""
     sent = result.enqueued_at
     if sent:
@@ -256,15 +259,15 @@ def _write_result(result: Any) -> dict[str, Any]:
     }
 
 
-def _read_result(stored: dict[str, Any]) -> Any:
-    """Return the TaskResult that `_write_result` has stored, in its state after the enqueue."""
+def _result_from_json(stored: dict[str, Any]) -> Any:
+    """Reverse `_result_to_json`. The TaskResult has the status READY, as after its enqueue."""
     queue_name, _, id = stored["id"].rpartition(":")
     record = new_record(stored)
     task = _backend_of(record).task_of(queue_name, record)
     return result_of(task, int(id), record, Status.READY)
 
 
-values.add_handle(base.TaskResult, _write_result, _read_result)
+values.add_handle(base.TaskResult, _result_to_json, _result_from_json)
 
 
 class _DjangoApp(App):
@@ -283,8 +286,9 @@ class _DjangoApp(App):
     def _owner_name(self) -> str:
         """Return the name by which this app recognizes its schedules in the cluster.
 
-        The name begins with a queue's name, so that a token for the queues may use keys with that
-        name. The suffix keeps it apart from the name of any other App.
+        An example is `default/django`. The app's keys start with this name, and it starts with a
+        queue's name so that a token for that queue may use them. The suffix keeps it apart from the
+        name of any other App.
         """
         backends = _our_backends()
         if backends:
@@ -300,6 +304,7 @@ class _DjangoApp(App):
 
     @property
     def connection(self) -> Connection:
+        """The connection of the worker or test, or else that of the default backend."""
         if self._given:
             return self._given
         if settings.configured:
@@ -329,13 +334,15 @@ class _DjangoApp(App):
         return backend.bind(task, args, kwargs)
 
     def _call_of(self, given: Any) -> Call[Any]:
-        """Also accept a Django task, as its call without arguments."""
+        """Return the call that a schedule was given. A Django task stands for its call without
+        arguments."""
         if hasattr(given, "get_backend"):
             return self.bind(given)
         return super()._call_of(given)
 
     @property
     def queues(self) -> list[str]:
+        """The QUEUES of all backends, and the queues of `app.task`, schedules and settings."""
         names: set[str] = set()
         for backend in _our_backends():
             names.update(backend.queues or [self.name])
@@ -351,7 +358,10 @@ class _DjangoApp(App):
         super().prepare()
 
     def _import_task_modules(self) -> None:
-        """Import the module `tasks` of each installed app. A broken one fails only its tasks."""
+        """Import the module `tasks` of each installed app. If an import fails, warn and continue.
+
+        That module may declare schedules, so the deployment must then remove none.
+        """
         for name in projects.task_modules():
             try:
                 importlib.import_module(name)
@@ -360,6 +370,7 @@ class _DjangoApp(App):
                 warn(f"cannot import {name}, so no schedule is removed: {reason_of(error)}")
 
     def deploy(self) -> None:
+        """Apply the declared settings and schedules. If there are none, tolerate missing rights."""
         try:
             super().deploy()
         except RefusedError as error:
@@ -373,11 +384,11 @@ class _DjangoApp(App):
         name = body["task"]
         if name in self._definitions or name in builtin.NAMES:
             return False
-        return "." in name or "django" in body
+        return "." in name or "django" in body      # a dotted path, or the backend's own field
 
     def _policy_of(self, body: dict[str, Any]) -> Policy:
         if self._is_django_task(body):
-            with contextlib.suppress(Exception):        # `__call__` meets the same error again
+            with contextlib.suppress(Exception):        # `__call__` will report the same error
                 return _backend_of(new_record(body)).policy
         return super()._policy_of(body)
 
@@ -387,7 +398,7 @@ class _DjangoApp(App):
             return super().__call__(message)
         try:
             backend = _backend_of(new_record(body))
-        except ImproperlyConfigured as error:
+        except ImproperlyConfigured as error:       # this worker's TASKS lacks that backend
             return builtin.unable_run(message, body, self, error).call()
         databases.close_old()
         try:
@@ -398,7 +409,8 @@ class _DjangoApp(App):
         return None
 
     async def run_async(self, message: LeasedMessage) -> object:
-        """Run each Django task in a thread, even an async one, to give it its own connections."""
+        """Run a message's task. A Django task runs in a thread even if it is async, so that it has
+        its own database connections."""
         body = read_body(message.data)
         if body is None or not self._is_django_task(body):
             return await super().run_async(message)

@@ -1,4 +1,4 @@
-"""Django: notices if the database writes of a stored step are rolled back.
+"""Notices if Django rolls back the database writes of a stored step.
 
 A step that runs inside `transaction.atomic` is stored before its writes are committed. Such a step
 is stored together with the checkpoint entry `uncommitted NAME`, which the commit removes. An entry
@@ -45,7 +45,8 @@ class Commits:
         """Watch the queries of a step, which runs inside the block.
 
         Yields a set that collects the connections on which the step writes inside a transaction
-        that began before the step. The entry is removed when all of these have committed.
+        that began before the step. `entry` is the name of the step's `uncommitted NAME` entry,
+        which is removed when all of these connections have committed.
         """
         written_connections: set[Any] = set()
 
@@ -65,6 +66,7 @@ class Commits:
             self._wait_for_commit(entry, connection)
 
     def _wait_for_commit(self, entry: str, connection: Any) -> None:
+        """Have Django call `_note_commit` when this connection commits."""
         callback = functools.partial(self._note_commit, entry, connection)
         self._waiting.setdefault(entry, {})[connection] = callback
         connection.on_commit(callback)
@@ -72,7 +74,7 @@ class Commits:
         connection.run_on_commit.insert(0, connection.run_on_commit.pop())
 
     def _note_commit(self, entry: str, connection: Any) -> None:
-        """Remove the step's entry, unless the step still waits for another connection."""
+        """Note that a connection has committed. After the step's last one, remove its entry."""
         del self._waiting[entry][connection]
         if self._waiting[entry]:
             return

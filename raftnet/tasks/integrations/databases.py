@@ -1,4 +1,4 @@
-"""Django: replaces a worker's old and broken database connections, as Django does for requests.
+"""Replaces a worker's old and broken database connections, as Django does for requests.
 
 Each thread has its own connections, and only that thread may close them. The queries of all async
 tasks run in one shared thread.
@@ -46,7 +46,8 @@ def renewing() -> Iterator[None]:
 
 
 def close_old() -> None:
-    """Close this thread's connections if they are broken, or older than CONN_MAX_AGE."""
+    """Close this thread's connections if they are broken, or older than CONN_MAX_AGE. Leave those
+    in a transaction open."""
     if not settings.configured:
         return
     for connection in connections.all(**_INITIALIZED_ONLY):
@@ -93,6 +94,7 @@ def _idle_connections() -> list[Any]:
 
 
 def _remember(connection: Any, **_signal_arguments: Any) -> None:
+    """Add a connection to `_known_connections`. Django also calls this for each new connection."""
     with _known_connections_lock:
         _known_connections.add(connection)
 

@@ -1,4 +1,4 @@
-"""Django: imports the names of django.tasks, or of the package django-tasks before Django 6."""
+"""Imports the names of django.tasks, or of the package django-tasks before Django 6."""
 
 import re
 

@@ -1,4 +1,4 @@
-"""Django: runs one message of the backend for django.tasks.
+"""Runs one message that the backend for django.tasks has enqueued.
 
 A Run calls the task, as for any other job. This module adds the parts that Django expects: the
 task's record (see records.py), the signals task_started and task_finished, and the TaskContext.
@@ -72,7 +72,8 @@ class DjangoRun:
         run = self._run
         run_after = self._record["run_after"] or 0
         early_s = run_after - run.connection.now()
-        if early_s >= _DELAY_MIN_S:     # run_after is beyond the longest delay, or clocks differ
+        # A message arrives early if run_after is beyond the longest delay, or if clocks differ.
+        if early_s >= _DELAY_MIN_S:
             release = {"release": self._message, "delay": min(early_s, DELAY_MAX_S)}
             self._message.client.execute([release])
             return
@@ -82,8 +83,12 @@ class DjangoRun:
             if self._belongs_in_record(error):
                 self._fail(error)
             raise
-        # `with_ack` has the final record if the task has returned. A task that waits is suspended.
-        if run.with_ack and not run.state.waits:
+        # `call` also returns if the job was skipped or suspended, which must send no signal.
+        # `_perform` adds the final record to `with_ack` only after the task has returned.
+        has_task_returned = bool(run.with_ack)
+        # A task that catches the Leaving of a wait and returns is still suspended, and runs again.
+        is_suspended = bool(run.state.waits)
+        if has_task_returned and not is_suspended:
             self._send_signal(signals.task_finished, Status.SUCCESSFUL)
 
     def _perform(self, /, *args: Any, **kwargs: Any) -> object:
@@ -99,7 +104,8 @@ class DjangoRun:
             host = socket.gethostname()[:_HOST_NAME_CHARACTERS_MAX]
             record["workers"].append(f"{host}:{os.getpid()}")
 
-        # An exception here means that this worker cannot start the task, which waits for a deploy.
+        # If the next two calls raise, this worker lacks the task or has another version of it. The
+        # flag then makes the Run release the job for a worker with other code.
         run.is_unable = True
         self._task = self._backend.task_of(self._message.queue, record)
         _check_arguments(self._task, args, kwargs)
@@ -120,10 +126,12 @@ class DjangoRun:
             else:
                 self._return_value = self._storable(interruptibly(self._task.call, *args, **kwargs))
         except SystemExit as error:
+            # sys.exit(0) counts as `return None`, unless a stop or a signal may have caused it.
             counts_as_return = is_clean_exit(error) and run.control.is_undisturbed
             if not counts_as_return:
                 raise
         except Exception as error:      # noqa: BLE001  # raised again with a shorter traceback
+            # `_check_arguments` skips a decorated task, so wrong arguments show up only here.
             run.is_unable = is_refused_call(self._task.func, error)
             raise error.with_traceback(_skip_callers(error.__traceback__))
 
@@ -132,7 +140,8 @@ class DjangoRun:
         return self._return_value
 
     def _load_record(self, now: float) -> None:
-        """Read the stored record. If there is none, note that the first attempt starts now."""
+        """Replace `_record` with the stored record. Before the first attempt there is none, so
+        only set the start time."""
         with self._run.store.guarded():
             item = self._message.client.kv_get(self._key)
         if item:
@@ -151,10 +160,10 @@ class DjangoRun:
             raise _BadResult(reason_of(error)) from error
 
     def _belongs_in_record(self, error: BaseException) -> bool:
-        """Return whether an exception of the run counts as an error of the task.
+        """Return whether to add an exception of the run to the `errors` of the task's record.
 
-        Reject and Retry always count. A sys.exit(0) does not, nor does the error with which the
-        checkpoint store has ended the run.
+        Every exception is added, except sys.exit(0) and the error of a failed checkpoint, such as a
+        lost lease. A Reject or Retry is added even if it comes from a checkpoint.
         """
         if is_request(error):
             return True
@@ -170,20 +179,20 @@ class DjangoRun:
         """
         message = self._message
         ending = self._run.control.ending(message, error)
-        if ending.verb == "release" or message.settled:
+        if ending.verb == "release" or message.settled:     # a release is not a failed attempt
             return
         if not self._record["attempt"]:     # the run has failed before it has read the record
             return
 
         if isinstance(error, _BadResult) and error.__cause__:
-            note_error(self._record, error.__cause__)
+            note_error(self._record, error.__cause__)       # the conversion's own exception
         else:
             note_error(self._record, error)
         self._record["ended"] = self._run.connection.now()
         ttl_s = KEPT_S
         if ending.verb == "reject":     # this was the last attempt
             ttl_s = self._keep_s
-        # The cluster refuses the request if the record is too large, or the lease is lost.
+        # The cluster refuses this if the record is too large or the lease is lost. Settle anyway.
         with contextlib.suppress(RefusedError):
             message.client.execute([self._record_operation(ttl_s)], when=[{"leased": message}])
 
@@ -198,6 +207,7 @@ class DjangoRun:
         return {"put": self._key, "value": dumps(self._record), "ttl": ttl_s}
 
     def _send_signal(self, signal: Any, status: Any) -> None:
+        """Send one of Django's signals with the task's TaskResult. A receiver's error is logged."""
         result = result_of(self._task, self._message.id, self._record, status, self._return_value)
         signal.send_robust(type(self._backend), task_result=result)
 

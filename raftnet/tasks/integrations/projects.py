@@ -1,4 +1,4 @@
-"""Django: sets up a project, and finds the modules and variables that hold its tasks.
+"""Sets up a Django project, and finds the modules and variables that hold its tasks.
 
 A message names its task by a path, such as `shop.tasks.mail`. A message must not be able to make a
 worker import an arbitrary module. So a worker imports a task's module only if the path is listed,
@@ -51,6 +51,7 @@ def check_module(path: str, modules: Sequence[str], alias: str) -> None:
 
 
 def _is_allowed(path: str, modules: Sequence[str]) -> bool:
+    """Return whether the path is well-formed, and is listed or in a module that is loaded."""
     module_name = path.rpartition(".")[0]
     for part in path.split("."):
         if not part.isidentifier() or part == "__main__":
@@ -78,13 +79,14 @@ def find_task(path: str, modules: Sequence[str], task_class: Any) -> Any:
     if issubclass(type(variable), task_class):
         return variable
 
-    # The __getattr__ of a module that is not listed might import whatever a message names.
+    # The module's __getattr__ may provide the task. Ask only a listed module, because any other
+    # module's __getattr__ might import whatever a message names.
     if _is_listed(path, modules):
         attribute = getattr(module, name, None)
         if isinstance(attribute, task_class):
             return attribute
 
-    for variable in list(variables.values()):
+    for variable in list(variables.values()):       # the case of `mail_task = task(mail)`
         if issubclass(type(variable), task_class) and variable.module_path == path:
             return variable
     return None

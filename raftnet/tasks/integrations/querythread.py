@@ -1,4 +1,4 @@
-"""Django: in `app.testing()`, runs all queries in the thread that has the test's transaction.
+"""In `app.testing()`, runs all Django queries in the thread that has the test's transaction.
 
 A query in any other thread would use another connection. It would not see the test's rows, and its
 writes would outlast the test. asgiref sends the queries of async code to the thread that is waiting
@@ -29,7 +29,8 @@ def run_loop(function: Callable[[], Any]) -> Any:
         outcome = async_to_sync(in_other_thread)(function)
         return outcome.result()
     finally:
-        # Otherwise the next async_to_sync would wait for the loop that has just stopped.
+        # asgiref remembers a loop for each thread. Restore the earlier one, or the next
+        # async_to_sync would wait for the loop that has just stopped.
         SyncToAsync.threadlocal.main_event_loop = outer_loop
 
 
@@ -40,11 +41,11 @@ def _is_in_transaction() -> bool:
 
 
 def in_thread_of_async_test(function: Callable[[], Any]) -> Callable[[], Any]:
-    """Return a wrapper of the function, for another thread to call.
+    """Return a wrapper that runs the function in the thread with an async test's transaction.
 
-    Django runs an async test with `async_to_sync`, from the thread that has the test's transaction.
-    The wrapper passes the call on to that thread. Outside such a test, the function itself is
-    returned.
+    Django runs an async test with `async_to_sync`, so that thread waits while the test's event loop
+    runs in a second one. Call the wrapper from a third thread, which has no event loop. Outside
+    such a test, the function itself is returned.
     """
     test_executor = getattr(AsyncToSync.executors, "current", None)
     if test_executor is None:

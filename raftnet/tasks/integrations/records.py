@@ -1,4 +1,4 @@
-"""Django: the stored record of a task, and its TaskResult.
+"""The stored record of a Django task, and its TaskResult.
 
 A Django task is a job whose message has the further field `django`. The job's own key has the state
 and the return value. From the first attempt on, the key `QUEUE/django/ID` has the task's record,

@@ -1,4 +1,4 @@
-"""Sentry: gives each run of a job its own scope, and sends one event for each failed attempt."""
+"""Gives each run of a job its own Sentry scope, and sends one event for each failed attempt."""
 
 import contextlib
 from collections.abc import Callable, Iterator
@@ -42,7 +42,7 @@ def _job_scope(job: RunningJob) -> Iterator[Any]:
         scope.set_tag("raftnet.task", job.task)
         scope.set_tag("raftnet.queue", job.queue)
         scope.set_context("raftnet", asdict(job))
-        # The task's name is the transaction of each event that has no other.
+        # Sentry's field `transaction` says where an event happened. Default to the task's name.
         scope.add_event_processor(lambda event, _hint: {"transaction": job.task} | event)
         yield scope
 

@@ -1,4 +1,4 @@
-"""OpenTelemetry: reads the current trace context, and creates a span for each run of a job."""
+"""Reads OpenTelemetry's current trace context, and creates a span for each run of a job."""
 
 import contextlib
 from collections.abc import Callable, Iterator

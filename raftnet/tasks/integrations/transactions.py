@@ -1,4 +1,4 @@
-"""Django: calls a function when the open transactions of this thread have committed.
+"""Calls a function when this thread's open Django transactions have committed.
 
 A test block is an atomic block that belongs to a test, and not to the code under test: a TestCase
 has opened it, or it encloses `app.testing()`. A hook is a tuple in Django's list
@@ -14,7 +14,7 @@ from asgiref.sync import sync_to_async
 from django.conf import settings
 from django.db import connections, transaction
 
-# Wraps a function for async code. The function runs in the thread that has that code's connections.
+# `await in_database_thread(f)(...)` calls f in the thread that runs the async caller's queries.
 in_database_thread = sync_to_async
 
 _FUNCTION = 1       # the index of the callback in a hook
@@ -35,15 +35,16 @@ class _CommitCountdown:
 
 
 def open_ones(is_testing: bool) -> list[Any]:
-    """Return this thread's connections that are in an atomic block which will commit or roll back.
+    """Return this thread's database connections that are in a transaction which `atomic` has begun.
 
-    With `is_testing`, test blocks do not count.
+    With `is_testing`, leave out a connection whose atomic blocks are all test blocks.
     """
     open_connections = []
     for connection in _initialized_connections():
-        # `commit_on_exit` is false if the program manages the transaction without `atomic`.
-        will_commit = connection.in_atomic_block and connection.commit_on_exit
-        if not will_commit:
+        # If the program has turned autocommit off, it commits by itself. An atomic block is then
+        # only a savepoint, and Django sets `commit_on_exit` to false.
+        is_begun_by_atomic = connection.in_atomic_block and connection.commit_on_exit
+        if not is_begun_by_atomic:
             continue
         if is_testing and _has_only_test_blocks(connection):
             continue
@@ -62,7 +63,8 @@ def after_commit(open_connections: list[Any], function: Callable[[], None]) -> N
     for connection in open_connections:
         connection.on_commit(countdown)
         if not any(map(_is_test_block, connection.atomic_blocks)):
-            # False sorts first, so our hook goes after our earlier hooks and before all others.
+            # Move the new hook from the end of the list to just after our earlier hooks. Those are
+            # at the front, because their sort key is False.
             our_hook = connection.run_on_commit.pop()
             bisect.insort(connection.run_on_commit, our_hook, key=_is_foreign_hook)
 
@@ -106,6 +108,7 @@ def _simulate_commit(connection: Any) -> None:
 
 
 def _initialized_connections() -> list[Any]:
+    """Return the connections that this thread has used. Without Django settings, there are none."""
     if not settings.configured:
         return []
     return connections.all(initialized_only=True)
