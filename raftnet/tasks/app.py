@@ -102,7 +102,8 @@ class App(Application):
         self.headers = headers
         self._on_commit = on_commit
         self._qualified_names = qualified_names
-        self.__module__ = sys._getframe(1).f_globals.get("__name__", "")    # for pickle
+        # The module that creates the app. Pickle looks for the app there (see `__reduce__`).
+        self.__module__ = sys._getframe(1).f_globals.get("__name__", "")
 
         self._defaults = dict(defaults or {})
         _, default_call_options = _split_options(self._defaults, "defaults")
@@ -118,10 +119,10 @@ class App(Application):
         self._to_discover: list[tuple[str, ...]] = []       # the postponed calls of `discover`
         # `describe` has parsed this message. Its job starts next, and need not parse it again.
         self._described: tuple[LeasedMessage | None, dict[str, Any] | None] = (None, None)
-        apps[self] = None
+        apps[self] = None       # `apps` is an ordered set
 
     def __reduce__(self) -> str:
-        """Let worker processes import the app, as they import a function."""
+        """Pickle the app as the name of its variable, so that a worker process imports it."""
         for name, value in vars(sys.modules[self.__module__]).items():
             if value is self:
                 return name
@@ -149,7 +150,8 @@ class App(Application):
         return self._on_commit
 
     def signature_of(self, task: str) -> Signature | None:
-        """Return the converter of a task's values, if the app has a task with this name."""
+        """Return the Signature that converts a task's arguments and result to and from JSON, or
+        None if the app has no task with this name."""
         if task not in self._definitions:
             return None
         return self._definitions[task].signature
@@ -187,7 +189,7 @@ class App(Application):
         `on_failure`: a worker calls `on_failure(job, reason)` when the job has failed for good.
         `queue`, `priority`, `ttl`: as for Queue.enqueue. `keep`: how long results are stored.
         """
-        if function is None:
+        if function is None:        # `@app.task(...)`, so return the actual decorator
             return functools.partial(self.task, name=name, **options)
         name = _checked_name(function, name, self._qualified_names)
         options = self._defaults | options
@@ -293,6 +295,7 @@ class App(Application):
                 self.event_loop = earlier_event_loop
 
     def _test_transactions(self) -> contextlib.AbstractContextManager[None]:
+        """With `on_commit`, return a context that simulates commits inside a Django test."""
         if not (self._on_commit and "django.db" in sys.modules):
             return contextlib.nullcontext()
         from raftnet.tasks.integrations import transactions
@@ -319,7 +322,8 @@ class App(Application):
         surroundings.note_aborted(RunningJob(task, id, queue, attempt), reason)
 
     def attach(self, client: Client) -> None:
-        for module in _FOR_ASYNCIO:     # now, because a job may use up the file descriptors
+        # Import these now, because an import fails once a job has used up the file descriptors.
+        for module in _FOR_ASYNCIO:
             importlib.import_module(module)
         self._given = Connection(lambda: client)
 
@@ -338,7 +342,7 @@ class App(Application):
             return "", DEFAULT_POLICY
         self._described = (message, body)
         policy = self._policy_of(body)
-        limit_s = body.get(TIME_LIMIT)
+        limit_s = body.get(TIME_LIMIT)      # from `using(time_limit=...)`
         if isinstance(limit_s, int | float) and 0 < limit_s < _LIMIT_S_MAX:
             policy = policy._replace(call_limit_s=float(limit_s))
         return body["task"], policy
@@ -392,7 +396,7 @@ def _checked_name(function: Any, name: Any, is_qualified: bool) -> str:
 
 def _split_options(options: dict[str, Any], owner: str) -> tuple[Policy, dict[str, Any]]:
     """Check a task's options, and return its Policy for workers and the options of its calls.
-    Errors start with `owner`."""
+    Each error message starts with `owner`, which is the task's name or "defaults"."""
     unknown = options.keys() - _Options.__annotations__.keys()
     if unknown:
         raise TypeError(f"{owner}: unknown option {min(map(str, unknown))}: besides its name, a "
@@ -405,6 +409,7 @@ def _split_options(options: dict[str, Any], owner: str) -> tuple[Policy, dict[st
 
 
 def _check_on_failure(function: Any, owner: str) -> None:
+    """Raise TypeError unless the function can be called as `function(job, reason)`."""
     try:
         with contextlib.suppress(ValueError):       # a built-in function has no signature
             inspect.signature(function, follow_wrapped=False).bind("job", "reason")
@@ -418,7 +423,8 @@ def _is_absolute_name(package: object) -> bool:
 
 
 def _module_of(function: Any) -> str:
-    """Return the name under which a pool imports the function's module, even if it is a script."""
+    """Return the name under which a pool imports the function's module. In the script shop.py,
+    that is "shop" and not "__main__"."""
     if function.__module__ not in ("__main__", "__mp_main__"):
         return function.__module__
     variables = vars(sys.modules[function.__module__])

@@ -72,7 +72,7 @@ class Call(Generic[Result_co]):
         return self.options.get("unique") is not None
 
     def with_headers(self, defaults: dict[str, str]) -> Self:
-        """Return the call with these headers, unless it has its own of the same name."""
+        """Return the call with these headers added. Its own headers take precedence."""
         if not defaults:
             return self
         all_headers = defaults | self.options.get("headers", {})
@@ -115,7 +115,7 @@ class Call(Generic[Result_co]):
 
 
 def dumps(value: object) -> bytes:
-    """Return JSON in UTF-8, with escapes for lone surrogates."""
+    """Return a value as JSON in UTF-8. Lone surrogates, which UTF-8 cannot encode, are escaped."""
     return _encode(value).encode("utf-8", "backslashreplace")
 
 
@@ -151,13 +151,16 @@ def checked_fields(body: Any) -> dict[str, Any]:
 
 
 def _check_empty(body: dict[str, Any], name: str, expected: str) -> None:
-    """Raise Reject unless a field of the wrong type is missing or empty. Some languages cannot tell
-    an empty array from an empty object."""
+    """Raise Reject unless a field that lacks the `expected` type is missing or empty.
+
+    `"kwargs": []` is accepted, because some languages cannot tell an empty array from an empty
+    object."""
     if body.get(name) not in (None, [], {}):
         raise Reject(f'{_NOT_A_TASK}, but its field "{name}" is not {expected}')
 
 
 def _parse_json(data: bytes) -> Any:
+    """Parse a message as JSON, with or without a byte order mark. Raises ValueError."""
     try:
         text = data.decode("utf-8", "surrogatepass").strip("\ufeff \t\r\n")
         value, end = _DECODER.raw_decode(text)      # json.loads takes twice as long in a worker
@@ -169,7 +172,8 @@ def _parse_json(data: bytes) -> Any:
 
 
 def listed(calls: Iterable[Call[Result_co]]) -> list[Call[Result_co]]:
-    """Return the calls of one transaction. Raises TypeError, and RefusedError for too many."""
+    """Check that the calls can be enqueued in one transaction, and return them as a list. Raises
+    TypeError, or RefusedError if there are too many."""
     if not isinstance(calls, Iterable):
         raise TypeError(f"expected a list of calls, not {type(calls).__name__}: write "
                         "[task.bind(...), ...]")
@@ -185,7 +189,8 @@ def listed(calls: Iterable[Call[Result_co]]) -> list[Call[Result_co]]:
 
 
 def merged(operations: Iterable[Operation]) -> list[Operation]:
-    """Join neighbouring enqueues that have equal options. Raises RefusedError for too many."""
+    """Join neighbouring enqueues that have equal options into one enqueue with several messages.
+    Raises RefusedError if the result is too large for one transaction."""
     joined: list[Operation] = []
     for _, group in itertools.groupby(operations, _shared_options):
         neighbours = list(group)

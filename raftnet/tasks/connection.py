@@ -73,12 +73,14 @@ class Connection:
         self._reporter.add(report)
 
     def run_loop(self, function: Callable[[], Result]) -> Result:
-        """Call a function that runs an event loop until a job has ended."""
+        """Call a function that runs a job's coroutine on an event loop, and return its result. A
+        TestCluster may call it in another thread, for the sake of Django's test transaction."""
         return function()
 
     def patience(self, place: str) -> float:
-        """Return how long an ordinary await may keep a workflow from being suspended, as a share of
-        the usual time. `place` is the await's file and line. Only a TestCluster shortens it."""
+        """Return a factor for the time that a workflow's suspension waits for an await outside a
+        step, such as `asyncio.sleep`. `place` is the await's file and line. Only a TestCluster
+        returns less than 1."""
         return 1.0
 
     def note_interrupted(self, place: str) -> bool:
@@ -86,7 +88,8 @@ class Connection:
         return True
 
     async def awaited(self, request: Callable[[Client], Result]) -> Result:
-        """Send a request with this event loop's AsyncClient, which has the methods of Client."""
+        """Return `await request(client)`, with the running event loop's AsyncClient. `request` is
+        annotated for Client, because both classes have the same methods."""
         import asyncio  # slow to load
         loop = asyncio.get_running_loop()
         if loop not in self._by_loop:
@@ -94,7 +97,7 @@ class Connection:
             client = self._new_async_client()
             closer = _closing(client)
             self._by_loop[loop] = _LoopClient(client, closer)
-            await anext(closer)
+            await anext(closer)     # once it has started, the loop will close the generator
         untyped_request: Callable[[Any], Any] = request
         return await untyped_request(self._by_loop[loop].client)
 
@@ -104,6 +107,7 @@ class Connection:
                 self._by_loop.pop(loop, None)
 
     def _new_async_client(self) -> "AsyncClient":
+        """Return an AsyncClient like `client`. In a worker, its requests also wait out outages."""
         from raftnet.client import AsyncClient
         from raftnet.client.workers.asyncoutages import AsyncWorkerClient
         if isinstance(self.client, WorkerClient):

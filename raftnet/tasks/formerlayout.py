@@ -36,6 +36,7 @@ def reuse_loaded_modules() -> None:
 
 
 def add_former_names() -> None:
-    """Make the modules importable by which pickles and Django's records name our exceptions."""
+    """Make former names such as `raftnet.tasks.checkpoints` importable, because pickles and
+    Django's records use them to name our exceptions."""
     for name, former_name in _NAMED_IN_STORED_DATA.items():
         sys.modules[f"raftnet.tasks.{former_name}"] = sys.modules[f"raftnet.tasks.{name}"]

@@ -9,7 +9,7 @@ Source = Callable[[], Headers | None]   # the function of `App(headers=...)`
 
 
 def checked(given: object, subject: str = "headers") -> dict[str, str | None]:
-    """Return a copy of the headers. Raises TypeError, which starts with `subject`."""
+    """Check the types of headers, and return a copy. A TypeError calls them `subject`."""
     if given is None:
         return {}
     if not isinstance(given, Mapping):

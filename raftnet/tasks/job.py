@@ -19,7 +19,7 @@ Result_co = TypeVar("Result_co", covariant=True)
 
 
 class Connected(Protocol):
-    """An App, as far as its tasks need it."""
+    """The attributes of an App that its tasks and jobs use."""
 
     name: str
     headers: Source | None
@@ -56,7 +56,7 @@ class TaskJob(Generic[Result_co]):
     _app: Connected = field(repr=False, compare=False)
     _signature: Signature | None = field(repr=False, compare=False)
 
-    if not TYPE_CHECKING:       # a type checker would accept every attribute
+    if not TYPE_CHECKING:       # with a __getattr__, a type checker would accept every attribute
         __getattr__ = missing_attribute({"get": "result()", "wait": "result()", "ready": "state()",
                                          "status": "state()", "revoke": "cancel()"})
 
@@ -118,7 +118,7 @@ class TaskJob(Generic[Result_co]):
         return client.queue(self.queue).job(self.id)
 
     def _read_result(self, client: Client, timeout_s: Time | None) -> Any:
-        """Wait for the result as a JSON value."""
+        """Wait for the result as a JSON value. With an AsyncClient, return an awaitable."""
         job = self._client_job(client)
         if self._signature is None:
             return job.result(timeout_s)
@@ -138,7 +138,8 @@ class TaskJob(Generic[Result_co]):
 
 
 def _check_wait(method: str, timeout_s: Time | None, unknown: Mapping[str, object]) -> None:
-    """Refuse unknown options of `result`, and warn if a task waits for another job with it."""
+    """Check a call of `result` or `aresult`, whose name is `method`. Raise TypeError for an unknown
+    option, and warn if the call would make a running task wait."""
     if unknown:
         raise TypeError(f"{method}() has no option {min(unknown)!r}: write {method}(timeout_s=...)")
     run = active.get()
@@ -148,11 +149,13 @@ def _check_wait(method: str, timeout_s: Time | None, unknown: Mapping[str, objec
 
 
 def _from_json_form(data: dict[str, Any]) -> TaskJob[Any]:
-    """Restore a job. If several apps have its app's name, prefer the newest that has its task."""
+    """Return the TaskJob that `_json_form` describes. Raises LookupError if its app is unknown.
+
+    If several apps have that name, prefer the newest that has the job's task."""
     def suitability(app: Connected) -> tuple[bool, bool]:
         return app.name == data["app"], app.signature_of(data["task"]) is not None
 
-    best_first = sorted(apps, key=suitability)[::-1]
+    best_first = sorted(apps, key=suitability)[::-1]       # among equals, the newest comes first
     if not best_first or best_first[0].name != data["app"]:
         raise LookupError(f"this program has not imported the app {data['app']!r:.100}")
     signature = None

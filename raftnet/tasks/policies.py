@@ -12,7 +12,8 @@ _BACKOFF_S = 1.0        # if only backoff_max is set
 
 
 class PolicyOptions(TypedDict, total=False):
-    """App.task describes them. None leaves an option unset, also if the app has a default."""
+    """The options for retries and time limits, which App.task describes. None leaves an option
+    unset, even if the app has a default for it."""
 
     retries: int | None
     attempts: int | None
@@ -68,6 +69,7 @@ def _delay_of(options: Mapping[str, Any], name: str) -> float | None:
 
 
 def _exception_classes(retry_on: Any, owner: str) -> tuple[type[BaseException], ...] | None:
+    """Return the option `retry_on` as a tuple, or None if it is unset. Raises TypeError."""
     if retry_on is None:
         return None
     if isinstance(retry_on, tuple | list | set):

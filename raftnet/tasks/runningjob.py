@@ -7,8 +7,10 @@ from raftnet.client import LeasedMessage
 
 
 class _Details:
-    """The attributes of a RunningJob that are not fields of the dataclass, so that a job can be
-    hashed, pickled and passed to `asdict`. A job that is created by hand lacks them."""
+    """The slots for a RunningJob's arguments, headers and message.
+
+    They are not fields of the dataclass, so that a job can be hashed, pickled and passed to
+    `asdict`. Only `_with_details` sets them, so the properties need defaults."""
 
     __slots__ = ("_args", "_headers", "_kwargs", "_message")
 

@@ -18,7 +18,7 @@ from raftnet.tasks.running.run import active
 
 def send(app: Connected, calls: list[Call[Any]], is_single: bool = False) -> list[int]:
     """Enqueue the calls in one transaction, and return their ids. With `is_single`, there is one
-    call, and it is sent as a plain enqueue."""
+    call, and it is sent as a plain enqueue instead of a transaction."""
     connection = app.connection
     calls = with_headers(calls, app.headers)
     if app.on_commit and "django.db" in sys.modules:
@@ -56,7 +56,8 @@ async def asend(app: Connected, calls: list[Call[Any]], is_single: bool = False)
 
 
 def with_headers(calls: list[Call[Any]], source: headers.Source | None) -> list[Call[Any]]:
-    """Return the calls with the headers of the running job, and those of the app's function."""
+    """Return the calls with the running job's headers added, and those from `source`, which is the
+    function of `App(headers=...)`. A call's own headers take precedence, then those of `source`."""
     run = active.get()
     if run is None and source is None:
         return calls
@@ -80,13 +81,15 @@ def hold(connection: Connection, calls: list[Call[Any]]) -> list[int]:
 
 
 def _commit(held: oncommit.Held) -> None:
-    """Release held calls. Inside a job, wait out an outage even if the job is told to stop, because
-    its worker may exit right after it, together with the thread that would retry."""
+    """Let held calls run, now that the database has committed.
+
+    Inside a job, retry until an outage is over, even if the job is told to stop. The usual retries
+    in a background thread would be lost, because the worker may exit right after the job."""
     run = active.get()
     if run is None:
         held.commit()
         return
-    with outages.retrying_until(run.message, lambda _: False):
+    with outages.retrying_until(run.message, gives_up=lambda _: False):
         held.commit()
 
 

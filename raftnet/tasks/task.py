@@ -35,7 +35,7 @@ class BaseTask(Generic[Parameters, Result]):
     def __repr__(self) -> str:
         return f"<task {self.name} of the queue {self.options['queue']}>"
 
-    if not TYPE_CHECKING:       # a type checker would accept every attribute
+    if not TYPE_CHECKING:       # with a __getattr__, a type checker would accept every attribute
         __getattr__ = missing_attribute({
             "delay": "enqueue(...)", "send": "enqueue(...)", "s": "bind(...)", "si": "bind(...)",
             "apply_async": "using(...).enqueue(...)", "AsyncResult": "job(id)"})
@@ -46,7 +46,7 @@ class BaseTask(Generic[Parameters, Result]):
         changed = checked_options(options)
         other = copy.copy(self)
         other.options = self.options | changed
-        if "delay" in changed:
+        if "delay" in changed:      # an earlier `at` would take precedence over it
             other.options.pop("at", None)
         if "headers" in changed:
             other.options["headers"] = self.options.get("headers", {}) | changed["headers"]
@@ -113,7 +113,7 @@ def checked_options(given: Mapping[str, Any]) -> dict[str, Any]:
 
     if "at" in options and "delay" in options:
         raise TypeError("pass either delay or at, not both")
-    if isinstance(options.get("delay"), datetime):
+    if isinstance(options.get("delay"), datetime):      # another way to write `at`
         options["at"] = options.pop("delay")
     if "at" in options:
         _check_due_time(options["at"])
@@ -132,6 +132,7 @@ def checked_options(given: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _check_due_time(due: object) -> None:
+    """Raise TypeError unless the option `at` is a datetime with a time zone."""
     if not isinstance(due, datetime) or due.utcoffset() is None:
         raise TypeError(f"at must be a datetime with a time zone, not {due!r:.100}: add one with "
                         "tzinfo=, or call .astimezone() if it is local time")

@@ -106,6 +106,7 @@ class Deployment:
             fields[skipmissed.FIELD] = name
         # The cluster replaces every {tick} with the time, so escape any in the call's arguments.
         body = call.body(**fields).replace(b"{tick}", b"\\u007btick}")
+        # Then add the field `tick` to the JSON object, with the only placeholder.
         message = body.removesuffix(b"}") + b', "tick": "{tick}"}'
         return {"message": message, "every_s": rule.every, "cron": rule.cron, "zone": rule.zone,
                 "group": options.get("group") or name, "priority": options.get("priority", 0),
@@ -131,13 +132,14 @@ class Deployment:
         return has_existed
 
     def _runtime_key(self, name: str) -> str:
+        """Return the key that names a runtime schedule's queue. Raises MalformedError."""
         if not isinstance(name, str) or name.startswith(_DECLARED_PREFIX):
             raise MalformedError(f"a schedule's name must be a string, and {_DECLARED_PREFIX!r} "
                                  f"starts only those of app.schedule: replace {name!r:.100}")
         return reservedkeys.RUNTIME_SCHEDULE.key(self._get_owner(), digest(name))
 
     def _read_queue(self, client: Client, key: str) -> str:
-        """Return the queue of a runtime schedule. Without a key, it is the app's own queue."""
+        """Return the queue in a runtime schedule's key, or the app's queue if the key is absent."""
         item = client.kv_get(key)
         if item is None:
             return self._get_owner()
@@ -159,6 +161,7 @@ class Deployment:
                     need.description, queue, need.retries + 1)
 
     def _apply_schedules(self, client: Client, queues: list[str]) -> None:
+        """Create or replace the declared schedules, and remove the app's undeclared ones."""
         app_name = self._get_owner()
         key = reservedkeys.DECLARED_SCHEDULES.key(app_name)
         old_queues = []
@@ -201,7 +204,10 @@ class Deployment:
 
     def _remove_undeclared(self, client: Client, owners: dict[_ScheduleId, object],
                            old_queues: list[str]) -> None:
-        """Remove the app's schedules that the code no longer declares."""
+        """Remove the app's schedules that the code no longer declares.
+
+        `owners` comes from `_read_owners`, and `old_queues` from the key `APP/schedules`.
+        """
         app_name = self._get_owner()
         # A schedule of 0.1.0 names no app. It is ours if we had schedules in its queue, and none of
         # that queue's schedules names us.

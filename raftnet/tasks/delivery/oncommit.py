@@ -38,7 +38,8 @@ _PAUSE_S = 1.0                  # between two rounds of retries
 
 
 class _Route(NamedTuple):
-    """Where a release is sent. The queue matters because only its shard may be down."""
+    """Where a release is sent. It includes the queue, because that queue's shard may be down while
+    other shards are up."""
 
     connection: Connection
     queue: str
@@ -53,6 +54,7 @@ class _Batch(NamedTuple):
     due: float          # the Unix time at which that delay ends
 
     def promote_operation(self) -> Operation:
+        """Return the operation that gives the messages their own delay back."""
         return {"promote": self.queue, "ids": self.ids, "delay": SinceEnqueue(self.delay_s)}
 
     def timer_operation(self, now: float) -> Operation:
@@ -148,7 +150,8 @@ class Held:
                 raise
             self._is_disturbed = True
 
-        # One message that is no longer delayed aborts the transaction, so promote outside of it.
+        # The transaction aborts if any of its messages is no longer delayed. Then repeat it without
+        # the promotes, and send those separately.
         if self._is_disturbed:
             execute_if(client, is_still_held, operations)
             for batch in to_promote:
@@ -156,7 +159,8 @@ class Held:
 
 
 def promote_committed(client: Client, queue: str, ids: list[int], delay_s: float = 0) -> None:
-    """Promote messages whose marker is gone, even if some of them are no longer delayed."""
+    """Promote held messages whose marker is gone. A message that cannot be promoted may be waiting
+    as a dead letter (uncommitted.py), and is then redriven."""
     outcomes = client.queue(queue).promote(ids, delay=SinceEnqueue(delay_s))
     if outcomes.failed:
         uncommitted.redrive(client, queue, outcomes.failed)
@@ -168,7 +172,7 @@ def marker_of(body: dict[str, Any]) -> str | None:
     if not isinstance(marker, str):
         return None
     start, slash, _ = marker.rpartition("/")
-    if (start + slash).endswith(HELD.folder):
+    if (start + slash).endswith(HELD.folder):       # the children of a gather use `parent` too
         return marker
     return None
 
@@ -180,6 +184,7 @@ class _Retries:
         self.reset()
 
     def reset(self) -> None:
+        """Forget all calls. A forked child does this, because it has none of the threads."""
         self._waiting: dict[_Route, dict[Held, None]] = {}      # the inner dict is an ordered set
         self._lock = threading.Lock()
 
@@ -191,11 +196,12 @@ class _Retries:
                 error = held.error
                 if isinstance(error, NoAnswerError):
                     return error
-                if error is not None:
+                if error is not None:       # a refusal, so the nodes do answer
                     return None
         return None
 
     def add(self, held: Held) -> None:
+        """Retry this release in the background. Start its route's thread if there is none."""
         with self._lock:
             if held.route not in self._waiting:
                 start_thread(threading.Thread(target=self._retry, args=[held.route], daemon=True))
@@ -211,7 +217,7 @@ class _Retries:
                     return
             for held in waiting:
                 held.error = held.try_release()
-                if isinstance(held.error, NoAnswerError):
+                if isinstance(held.error, NoAnswerError):       # the others would time out too
                     break
                 if held.error is None:
                     with self._lock:

@@ -25,7 +25,7 @@ _SUCCESSORS_MAX = 20                # to look at; other jobs may share the sched
 
 
 def tick_of(body: dict[str, Any]) -> int | None:
-    """Return the planned Unix time of a message that a schedule has enqueued."""
+    """Return the planned Unix time of a schedule's message, or None for any other message."""
     text = str(body.get("tick"))
     if text.isascii() and text.isdigit() and len(text) < 20:
         return int(text)
@@ -48,13 +48,13 @@ def skip_if_outdated(store: Checkpoints, schedule_name: str, tick: int) -> None:
         if stored_tick is not None:
             tick_to_run = stored_tick.json()
         elif schedule := stored_schedule(client, message.queue, schedule_name):
-            tick_to_run = schedule.last_s
+            tick_to_run = schedule.last_s       # its newest tick
         else:       # the schedule was removed, or its ticks come from another queue
             if _has_successor(message, schedule_name, tick) and not store.entries:
                 _skip(store)
             return
 
-        if tick >= tick_to_run or store.entries:
+        if tick >= tick_to_run or store.entries:        # this job runs
             if stored_tick is not None:
                 store.request([{"delete": key}])
             return
@@ -67,7 +67,7 @@ def skip_if_outdated(store: Checkpoints, schedule_name: str, tick: int) -> None:
 def _has_successor(message: LeasedMessage, schedule_name: str, tick: int) -> bool:
     """Return whether a newer tick of the schedule is waiting in the message's group."""
     queue = message.client.queue(message.queue)
-    for state in "behind", "ready":
+    for state in "behind", "ready":     # "behind": waiting for an earlier message of its group
         _, listing = queue.inspect(_SUCCESSORS_MAX, state=state, group=message.group)
         for listed in listing:
             body = read_body(listed.message) or {}

@@ -25,8 +25,8 @@ _REASON = "it was promoted, but its database transaction has not committed"
 
 
 def settle_if_held(store: Checkpoints, marker: str) -> None:
-    """Drop the message, reject it or hold it again. If its marker is gone, the transaction has
-    committed, so do nothing."""
+    """Drop the message, reject it or hold it again. `marker` is the key that holds it. If that key
+    is gone, the transaction has committed, so do nothing."""
     message = store.message
     with store.guarded():
         marker_item = message.client.kv_get(marker)

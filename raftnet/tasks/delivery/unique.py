@@ -1,4 +1,4 @@
-"""Unique calls: at most one job of a task and key waits for its start.
+"""Unique calls: for each task and value of `unique`, at most one job is waiting to start.
 
 The key `QUEUE/unique/DIGEST` names the newest such job. It is only a hint: a producer always checks
 that the job has not started, so no crash can block a key.
@@ -40,6 +40,8 @@ def enqueue(client: Client, call: Call[Any], now: float) -> int:
         if hint.job_id.isdecimal() and _has_not_started(client, JobKeys(queue, int(hint.job_id))):
             return int(hint.job_id)
 
+        # A token without an id means that another producer is between its two writes, or has died
+        # there. An enqueue with the same token is then a duplicate, and returns that job's id.
         lacks_id = bool(hint.token) and not hint.job_id
         token = hint.token
         if not lacks_id:
@@ -56,7 +58,8 @@ def enqueue(client: Client, call: Call[Any], now: float) -> int:
         try:
             execute_if(client, {"kv": key, "equals": token}, [_put(key, f"{token} {ids[0]}")])
         except RaftnetError:
-            if not is_our_job:      # else the call is enqueued, and the next producer stores its id
+            # If the job is ours, the enqueue has succeeded, and the next producer stores the id.
+            if not is_our_job:
                 raise
         if is_our_job:
             return ids[0]
@@ -88,6 +91,7 @@ def _has_not_started(client: Client, job: JobKeys) -> bool:
 
 
 def _looks_new(client: Client, job: JobKeys) -> bool:
+    """Return whether the job's message is in its queue, and shows no sign of a delivery."""
     _, listing = client.queue(job.queue).inspect(1, id=job.id, preview=1)
     return any(listed.state != "leased" and not listed.deliveries and not listed.waiting
                for listed in listing)

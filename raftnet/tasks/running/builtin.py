@@ -73,7 +73,7 @@ class _FailureRun(Run):
         self._job_id, self._attempt, self._reason = body["args"]
         self._hooks = None
         self._marker = None     # the failed job may be a child, but this notice is not
-        self._may_be_skipped = message.deliveries > _ABORTS_MAX
+        self._may_be_skipped = message.deliveries > _ABORTS_MAX     # see `_settle_if_skipped`
 
     def _call_function(self) -> Any:
         return interruptibly(self.task.function, self.job, self._reason)
@@ -90,10 +90,12 @@ class _FailureRun(Run):
                      "time limits")
 
     def _fail(self, error: BaseException) -> None:
-        """Acknowledge the notice, so that a function that has raised is not called again."""
+        """Acknowledge the notice, so that a function that has raised is not called again.
+
+        After a cancel or a time limit, or if the nodes' memory is full, the pool settles it."""
         if self.control.forced or self.message.settled:
             return
-        if self.control.ending(self.message, error).verb == "release":  # the nodes' memory is full
+        if self.control.ending(self.message, error).verb == "release":  # memory is full
             return
         with contextlib.suppress(RaftnetError):
             self.message.ack()

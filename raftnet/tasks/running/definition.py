@@ -1,4 +1,4 @@
-"""Definition and Owner: the task and the app, as far as a run needs them."""
+"""The parts of a task (Definition) and of an App (Owner) that a run uses."""
 
 import inspect
 from collections.abc import Callable
@@ -25,7 +25,7 @@ class Definition:
 
 
 class Owner(Protocol):
-    """An App, as far as its runs need it."""
+    """The attributes of an App that a run uses."""
 
     around: list[Hook]
     headers: Source | None

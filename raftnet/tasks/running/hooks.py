@@ -35,7 +35,7 @@ class Hooks:
                 else:
                     self.postponed.append(manager)
             yield
-            if self.postponed:
+            if self.postponed:      # the function returned no coroutine, so they were never entered
                 warn("an async hook does not run around a plain task: use "
                      "contextlib.contextmanager for a hook that all tasks need")
 

@@ -1,4 +1,4 @@
-"""The two exceptions to the usual count of attempts.
+"""The two cases in which attempts are not counted in the usual way.
 
 The nodes count every failed delivery, and client/workers/attempts.py decides from that count
 whether a job is retried. But a job that a worker cannot start must use no attempt, and a workflow's
@@ -25,8 +25,10 @@ _UNKNOWN_TASK_MARK = "raftnet_unknown_task"
 
 
 def unknown_task_error(quoted_name: str) -> LookupError:
-    """Return the error for a message whose task this worker does not have. It has a mark instead of
-    a class of its own, because reasons and Django's records name the class."""
+    """Return the error for a message whose task this worker does not have.
+
+    It is a plain LookupError, because users see the class's name in a job's history and in Django's
+    records. An attribute marks it for `is_unknown_task`."""
     error = LookupError(f"this worker has no task {quoted_name}")
     setattr(error, _UNKNOWN_TASK_MARK, True)
     return error
@@ -41,12 +43,12 @@ def ending_without_start(message: LeasedMessage, error: BaseException) -> Ending
     """Return how to settle a job that this worker cannot start, but another one may. It is released
     with the queue's backoff, up to the delivery limit. None means that the usual rules apply."""
     usual_ending = ending_after(error, with_place=True)
-    if usual_ending.verb != "nack":
+    if usual_ending.verb != "nack":     # a Reject, or the release after the nodes' memory was full
         return None
     try:
         return _count_unstarted(message, usual_ending.reason)
     except RaftnetError as request_error:
-        if may_heal(request_error):
+        if may_heal(request_error):     # an outage, for example: release it without counting
             return Ending("release", FULL_DELAY_S, usual_ending.reason)
         return None     # without a count, the job would be released for ever
 
@@ -76,14 +78,18 @@ def forgive_this_attempt(store: Checkpoints) -> None:
 
 
 def forgive_earlier_attempts(store: Checkpoints) -> None:
-    """Tell the job's Control to count retries and backoff from the last stored step."""
+    """Tell the job's Control to count retries and backoff from the last stored step.
+
+    If a step was stored in attempt 4, for example, a failure of that attempt counts as the first.
+    """
     control = store.control
     deliveries = store.message.deliveries
     retries = control.policy.retries or 0
-    # Most tasks have no steps, so read the entries only if they could save the job.
+    # Most tasks have no steps, so spend a request on the entries only if the job would otherwise
+    # become a dead letter.
     is_out_of_retries = 0 < retries < deliveries
     if store.is_read or is_out_of_retries:
-        with contextlib.suppress(Leaving):
+        with contextlib.suppress(Leaving):      # if the read fails, nothing is forgiven
             control.forgiven = store.entries.get(FORGIVEN, 0)
     if control.forgiven and control.policy.backoff_s is None:
         control.queue_backoff_s = _queue_backoff_s(store.message, deliveries - control.forgiven)
@@ -99,5 +105,6 @@ def _queue_backoff_s(message: LeasedMessage, failures: int) -> float | None:
 
 
 def _backoff_s(settings: Settings, failures: int) -> float:
+    """Return the delay after this many failures, which doubles from the queue's `backoff`."""
     doubled_s = settings["backoff"] * 2 ** min(failures - 1, _DOUBLINGS_MAX)
     return min(doubled_s, settings["backoff_max"])

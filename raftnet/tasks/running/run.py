@@ -4,6 +4,9 @@ To *settle* a message is to acknowledge, nack, release or reject it. A job witho
 follow-ups leaves that to the pool, which acknowledges many messages at once. Any other job settles
 its message itself, in one transaction with everything that depends on it.
 
+A function *leaves* when a wait or a failed checkpoint raises Leaving inside it. After a wait, the
+job is then *suspended*: its message is released until the wait is over.
+
 Producers import this module too, so asyncio, which is slow to load, is imported where it is used.
 """
 
@@ -61,7 +64,8 @@ active: contextvars.ContextVar["Run | None"] = contextvars.ContextVar("raftnet t
 
 
 class _Shutdown(Retry):
-    """A workflow leaves its stopping pool. That uses one of `attempts`, but none of `retries`."""
+    """Ends a workflow's run between two steps because its pool is stopping. That uses one of
+    `attempts`, but none of `retries`."""
 
 
 class Run:
@@ -123,7 +127,7 @@ class Run:
             self._kwargs = body["kwargs"]
             self._fault = fault or error
         self.is_unable = self._fault is not None        # this worker cannot start the task
-        self.is_preparing = False       # while true, an exception is not the task's fault
+        self.is_preparing = False       # while DjangoRun sets this, an exception uses no retry
 
     @property
     def loops(self) -> "Loops":
@@ -152,7 +156,9 @@ class Run:
     # --- calling the function
 
     def call(self, event_loop: Callable[[], "AbstractEventLoop"] | None = None) -> object:
-        """Run a plain task. Returns the result if the pool has to acknowledge the message."""
+        """Run a plain task. Returns the result if the pool has to acknowledge the message.
+
+        `event_loop` returns the worker's loop, in case the function returns a coroutine."""
         if self._may_be_skipped and self._skip_if_needed():
             return None
         token = active.set(self)
@@ -192,7 +198,7 @@ class Run:
         self.in_process.add(self)
         try:
             with self._integrations():
-                if "django.db" in sys.modules and len(self.in_process) == 1:
+                if "django.db" in sys.modules and len(self.in_process) == 1:    # no other job runs
                     await surroundings.before_async_job(self.connection.is_testing)
                 if self.message.deliveries > 1:
                     self._check_attempts()
@@ -209,9 +215,10 @@ class Run:
                 return await asyncio.to_thread(self._finish, value)
         except BaseException as error:
             if self.control.forced and not self.store.is_used:
-                # This sends no request. Thousands of jobs may be stopped at once, so use no thread.
+                # After a cancel or a time limit, `_fail` sends no request for a job without steps.
+                # Thousands of jobs may be stopped at once, so use no thread.
                 self._fail(error)
-            elif not isinstance(error, GeneratorExit):
+            elif not isinstance(error, GeneratorExit):      # a closed coroutine must not await
                 await asyncio.to_thread(self._fail, error)
             raise
         finally:
@@ -226,7 +233,9 @@ class Run:
         return self.message.settled
 
     def _settle_if_skipped(self) -> None:
-        """Apply the rules of held calls, children, unique calls and schedules."""
+        """Settle the message if it is a held call whose transaction has not committed, a child that
+        its parent never started, or an outdated tick. A unique call always runs, and only frees its
+        key here."""
         held_marker = oncommit.marker_of(self.body)
         if held_marker:
             self._marker = None         # the job is not the child of a gather
@@ -269,7 +278,8 @@ class Run:
             functools.partial(_run_on_loop, self.supervise(coroutine), loop))
 
     async def supervise(self, coroutine: Awaitable[Any]) -> Any:
-        """Await the coroutine of a task that was called as a plain one, inside the async hooks."""
+        """Await a coroutine on behalf of a plain task, and return its result. The async hooks could
+        not be entered around the plain function, so they are entered here."""
         if not (self._hooks and self._hooks.postponed):
             return await self.loops.supervise(coroutine)
         async with self._hooks.around_async(self.job):
@@ -277,7 +287,9 @@ class Run:
                 value = await self.loops.supervise(coroutine)
                 self._check_outcome(value)
                 return value
-        if self.state.waits:     # the hooks must not see Leaving, but the caller must
+        # Only reached if an exception was caught above. The Leaving of a wait was hidden from the
+        # hooks, but the caller needs it.
+        if self.state.waits:
             raise Leaving
 
     @contextlib.contextmanager
@@ -290,10 +302,11 @@ class Run:
         self._raise_checkpoint_failure()
 
     def _raise_unless_leaving(self, error: BaseException) -> None:
-        """Raise the error again, unless it only leaves for a wait or after a failed checkpoint."""
+        """Raise a function's exception again, unless it is the Leaving of this run's wait or failed
+        checkpoint. Two mistakes of the task are raised as a RuntimeError that explains them."""
         has_own_transaction = self.store.is_used or self.follow_ups or self.with_ack
         if isinstance(error, SystemExit) and has_own_transaction:
-            # The pool would acknowledge the message without that transaction.
+            # After sys.exit(0), the pool would acknowledge the message without that transaction.
             raise RuntimeError("a task with steps or follow-ups called sys.exit(): return instead"
                                ) from error
         if self.state.waits or self.store.failure:
@@ -313,11 +326,12 @@ class Run:
         """Raise an error that fails the job although its function has returned: a failed
         checkpoint, or a result that cannot be stored. Call it inside the hooks, so they see it."""
         self._raise_checkpoint_failure()
+        # Without hooks, `_finish` encodes the result.
         if self._hooks and self.message.is_job and not self.state.waits:
             try:
                 self._result = self._encode_result(value)
             except TaskError as error:
-                self._fault = error
+                self._fault = error     # so that no hook can suppress it
                 raise
 
     # --- around a step
@@ -329,6 +343,7 @@ class Run:
         return self._can_expire is None and Cause.SHUTDOWN in self.control.causes
 
     def read_expiry(self) -> None:
+        """Ask the cluster whether the message has a ttl. `before_step` needs that at shutdown."""
         self._can_expire = can_expire(self.store)
 
     def before_step(self, is_async: bool = False) -> None:
@@ -343,10 +358,12 @@ class Run:
                 self._raise_pending_exception()
         elif Cause.SHUTDOWN in causes:
             is_in_transaction = self._commits is not None and self._commits.are_open
+            # Leaving now would lose the work of an outer step, or roll back that of earlier steps.
             if not (enclosing_steps.get() or is_in_transaction):
                 self._leave_for_shutdown()
 
     def _raise_pending_exception(self) -> None:
+        """Raise the Cancelled of a cancel, unless it has already been raised in the job."""
         error = self.control.take()
         if error:
             self.control.was_interrupted = True
@@ -358,15 +375,18 @@ class Run:
         if self._can_expire is None or self._can_expire:
             return
         attempts = self.task.policy.attempts
-        if attempts is None:        # a wait that is over at once releases the message for free
+        if attempts is None:
+            # Suspend the job for a wait that is already over. Such a release uses no attempt.
             self.state.waits["shutdown"] = Pending(self.store.now())
             raise Leaving
         if self.message.deliveries < attempts:
             self.store.fail(_Shutdown(0, ending_of(Cause.SHUTDOWN).reason))
 
     def watching_commits(self, key: str) -> contextlib.AbstractContextManager[Any]:
-        """Return a context for a step's function. Its value is true if the step has written to a
-        database in a transaction that is still open. `key` names the step's UNCOMMITTED entry."""
+        """Return a context that watches the Django queries of a step's function.
+
+        After the block, the value of `with ... as` is truthy if the step has written to a database
+        in a transaction that is still open. `key` names the step's UNCOMMITTED entry."""
         if self._commits is None and "django.db" in sys.modules:
             from raftnet.tasks.integrations.commits import Commits
             self._commits = Commits(self.store)
@@ -375,7 +395,8 @@ class Run:
         return self._commits.watching(key)
 
     def fail_uncommitted(self, key: str) -> NoReturn:
-        """Reject the job, because a stored step's writes may be lost."""
+        """Reject the job, because a stored step's database writes may be lost. `key` names the
+        step's UNCOMMITTED entry."""
         self.store.fail(TaskError(
             f"the step {key.removeprefix(UNCOMMITTED)!r:.60} is stored, but its database "
             "transaction was rolled back or never reported a commit: move transaction.atomic into "
@@ -388,6 +409,7 @@ class Run:
         """Whether the job needs no transaction of its own, so that the pool can acknowledge it."""
         if self.store.is_used or self.follow_ups or self.with_ack:
             return False
+        # The child of a gather must wake its parent, unless the pool does that.
         return not self._marker or self.control.pool_wakes_parents
 
     def _finish(self, value: object) -> object:
@@ -396,8 +418,8 @@ class Run:
         self._raise_checkpoint_failure()
         if self._commits is not None:
             with self._catching_leaving():
-                for key in self._commits.finish():
-                    self.fail_uncommitted(key)
+                for rolled_back in self._commits.finish():
+                    self.fail_uncommitted(rolled_back)
         if self.state.waits:
             self._suspend()
             return None
@@ -416,7 +438,8 @@ class Run:
         return None
 
     def _suspend(self) -> None:
-        # A job with short waits would otherwise be back in its queue before the pool can remove it.
+        """Release the message until its first wait is over, unless the job is cancelled."""
+        # After a short wait, a cancelled job would be ready again before the pool can remove it.
         if Cause.CANCELLED in self.control.causes:
             raise Cancelled
         with self._catching_leaving():
@@ -431,7 +454,7 @@ class Run:
             operations.append({"ack": self.message, "result": result})
             operations += self.with_ack
             operations += merged(self.follow_ups)
-            if self.store.is_used and not self.reported:    # an earlier run may have reported
+            if self.store.is_used and not self.reported:    # delete the report of an earlier run
                 operations.append({"delete": self.store.keys.progress})
             results = settling.succeed(self.store, self.inbox, operations)
             if self._marker:
@@ -477,7 +500,9 @@ class Run:
         ending = self.control.ending(message, error)
         if self.reported and (ending == CANCELLED or ending.verb == "reject"):
             self.connection.report(Report(message, self.reported, is_final=True))
-        if self.control.forced:     # it keeps its lease until its threads and processes have ended
+        if self.control.forced:
+            # After a cancel or a time limit, the pool settles the message, once the job's threads
+            # and processes have ended.
             return
         if ending.verb != "release" and (self._marker or self.task.on_failure):
             self._settle_failure(ending)

@@ -13,7 +13,8 @@ from raftnet.tasks.runningjob import RunningJob
 
 
 def are_needed(body: dict[str, Any]) -> bool:
-    """Return whether `enter` has any effect."""
+    """Return whether `enter` has any effect: the message has a trace context, or the program has
+    imported one of the packages."""
     modules = sys.modules
     return ("traceparent" in body or tracing.PACKAGE in modules or "sentry_sdk" in modules
             or "django.db" in modules)
@@ -52,9 +53,11 @@ def enter(job: RunningJob, message: LeasedMessage, body: dict[str, Any],
 
 def _enter_harmlessly(stack: contextlib.ExitStack,
                       manager: contextlib.AbstractContextManager[Any]) -> Any:
-    """Enter a context, and return its value. Leaving it can neither suppress nor replace the job's
-    exception. With `stack.enter_context`, even a correct manager would replace an immutable
-    exception, because contextlib assigns to its traceback."""
+    """Do the same as `stack.enter_context(manager)`, but never let the manager's exit suppress or
+    replace the job's exception.
+
+    Even a correct manager can replace it: contextlib assigns to the exception's `__traceback__`,
+    which raises if the exception is a frozen dataclass."""
     def leave(kind: Any, error: Any, trace: Any) -> None:
         with contextlib.suppress(Exception):
             manager.__exit__(kind, error, trace)
@@ -65,14 +68,15 @@ def _enter_harmlessly(stack: contextlib.ExitStack,
 
 
 async def before_async_job(is_testing: bool) -> None:
-    """Clean up what async jobs share. Call it only while the process has no other job."""
+    """Close the old and broken Django connections that async jobs share. Call it only while the
+    process has no other job."""
     if sys.modules.get("django.db") and not is_testing:
         from raftnet.tasks.integrations import databases
         await databases.close_shared()
 
 
 def note_aborted(job: RunningJob, reason: str) -> None:
-    """Report an attempt that a crash or a time limit has ended."""
+    """Tell Sentry about an attempt that a crash or a time limit has ended."""
     if sys.modules.get("sentry_sdk"):
         from raftnet.tasks.integrations import sentry
         sentry.capture_reason(job, reason)

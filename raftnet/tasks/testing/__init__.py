@@ -84,16 +84,17 @@ class TestCluster(Connection):
         reporting.write([report])
 
     def run_loop(self, function: Callable[[], Result]) -> Result:
+        """Call a function that runs an event loop. Its Django queries run in the test's thread."""
         if "django.db" not in sys.modules:
             return function()
         from raftnet.tasks.integrations import querythread
         return querythread.run_loop(function)
 
     def patience(self, place: str) -> float:
-        """Return a share that shrinks each time that an await at this place is interrupted.
+        """Return 1, then 1/4, 1/9 and so on after each interruption of the await at this place.
 
-        An await holds its job in real time. With a constant share, a heartbeat beside a sleep of a
-        week would make a test take more than an hour.
+        A suspension waits for such an await in real time. With a constant factor, a heartbeat loop
+        beside a sleep of a week would make a test take more than an hour.
         """
         return 1 / (1 + self._interruptions[place]) ** 2
 
@@ -140,7 +141,8 @@ class TestCluster(Connection):
 
     def dead(self) -> list[Call[Any]]:
         """Return the calls that have become dead letters, oldest first."""
-        return _calls_oldest_first([message for message in self._all_messages() if message.origin])
+        dead_letters = [message for message in self._all_messages() if message.origin]
+        return _calls_oldest_first(dead_letters)
 
     def run(self, time: Time = 0, raises: bool = True) -> None:
         """Run every job that is ready or becomes ready within `time`, which passes at once.
@@ -180,7 +182,7 @@ class TestCluster(Connection):
                 for message in memory.queue(queue).lease(_LEASE_S):
                     contextvars.copy_context().run(self._run_job, message, raises)
                     has_run_job = True
-            if has_run_job:
+            if has_run_job:     # it may have enqueued others, which run before time moves
                 continue
 
             deadline_ms = memory.next_deadline_ms()
@@ -209,7 +211,8 @@ class TestCluster(Connection):
         return True
 
     def _run_job(self, message: LeasedMessage, raises: bool) -> None:
-        """Run the task of a leased message, settle the message, and clean up as a pool does."""
+        """Run the task of a leased message, settle the message, and clean up as a pool does. With
+        `raises`, a task's failure is raised after its message is settled."""
         control = control_of(message)
         try:
             with self._stoppable(message):
@@ -247,12 +250,13 @@ class TestCluster(Connection):
         stop_key = JobKeys(message.queue, message.id).stop
 
         def stop_if_cancelled() -> None:
-            # The key is malformed if the queue's name is too long.
+            # If the queue's name is too long for a key, no stop key can exist.
             with contextlib.suppress(MalformedError):
                 if self._memory.kv_get(stop_key) is not None:
                     control.stop(Cause.CANCELLED)
 
         with contextlib.ExitStack() as stack:
+            # An Interrupter raises the exception of a stop by a signal, so only in the main thread.
             if threading.current_thread() is threading.main_thread():
                 interrupter = stack.enter_context(contextlib.closing(Interrupter()))
                 interrupter.begin(control)

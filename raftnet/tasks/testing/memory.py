@@ -61,6 +61,7 @@ class MemoryClient(Client):
             deadlines_ms = []
             for queue in self._machine.executor.queues.by_name.values():
                 if queue.ready():
+                    # `free_ns` is the time at which the queue's rate limit allows a delivery.
                     next_delivery_ms = (queue.free_ns + _NS_PER_MS - 1) // _NS_PER_MS   # rounded up
                     if next_delivery_ms > self.time_ms:
                         deadlines_ms.append(next_delivery_ms)
@@ -91,6 +92,7 @@ class MemoryClient(Client):
             return self._machine.apply(entry).replies
 
     def _send(self, request: Command[Any], stop: Any = None) -> Any:
+        """Apply a command at once, and return its result."""
         if request.wait_s > 0:
             raise RaftnetError(f"nothing can arrive while a test waits: {_ADVICE}")
         body = requests.encode_request(requests.NO_SESSION, first_sequence=1, acknowledged=0,
@@ -102,7 +104,8 @@ class MemoryClient(Client):
         return result_of(request, requests.decode_reply(reply))
 
     def _ask(self, question: Question[Any]) -> Any:
-        if question.kind == Kind.WATCH:
+        """Answer a read from the machine. Any other question raises an error."""
+        if question.kind == Kind.WATCH:     # such as that of `job.result()` for a pending job
             raise JobError(f"the job is still pending: {_ADVICE}", "pending")
         if question.kind != Kind.READ:
             raise RaftnetError("the cluster of a test has no nodes: it serves only queues, keys "
