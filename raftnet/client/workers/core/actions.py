@@ -26,7 +26,7 @@ class Lease:
     queue: str
     count: int
     waits: bool                 # whether the request waits for a message if the queue has none
-    removed: int                # the value of `Jobs.removed` when the lease was created
+    removed: int                # how many jobs had left the pool when the lease was created
     is_extra: bool = False      # whether the messages become extras (see prefetching.py)
 
 
@@ -63,7 +63,7 @@ class Extend(NamedTuple):
 
 
 class Poll(NamedTuple):
-    """Read a queue's cancel requests, and count the crashes of the redelivered `jobs`.
+    """Find out which of a queue's `jobs` are cancelled, and count the crashes of redelivered ones.
 
     Answered by `PoolCore.polled`.
     """
@@ -74,6 +74,8 @@ class Poll(NamedTuple):
 
 class Cancel(NamedTuple):
     """Complete the cancel requests for messages that this pool does not hold.
+
+    This removes each message that is no longer leased, and deletes its request.
 
     Answered by `Polling.cancelled`.
     """

@@ -2,7 +2,8 @@
 
 If jobs take less time than a request, the cost of the requests limits a pool. So a quick,
 successful job waits briefly until enough others have finished. Any other job is settled at once,
-and the waiting jobs are then settled too.
+and the waiting jobs are then settled too. The wait is a *busy wait* if the workers have prefetched
+messages to run meanwhile, and otherwise an *idle wait*, which is shorter.
 
 A *batch* is a list of jobs with the same route (see actions.py) and the same kind of ending.
 """
@@ -55,7 +56,8 @@ class Batching:
         self._shards = shards
         self._batches: dict[Hashable, OrderedDict[_Kind, list[Job]]] = {}       # by route
         self._in_flight = Counter[Hashable]()       # the number of requests, by route
-        self._waiting_since = _NO_JOBS              # _OVERDUE if any job must not wait
+        # When the first waiting job has finished, or _OVERDUE if any job must not wait.
+        self._waiting_since = _NO_JOBS
         self._paused_until = -math.inf              # see PAUSE_S
         self._fast_until = -math.inf                # see SLOW_S
 
@@ -74,7 +76,7 @@ class Batching:
         if goes_to_shard:
             route = self._shards.shard_of(queue)
         elif has_moved or self._shards.is_sharded or ending == CANCELLED:
-            route = queue
+            route = queue       # the request then has only the jobs of this queue
         else:
             route = ""
         if route not in self._batches:
@@ -134,8 +136,9 @@ class Batching:
     def _due_at(self, now: float) -> float:
         """Return when the batches must be sent. If an idle wait has timed out, start a pause.
 
-        Enough jobs have finished if they are half of the pool's jobs, and also as many as the
-        workers can run at once, up to _ENOUGH.
+        They are sent at once if enough jobs have finished: half of the pool's jobs, and at least as
+        many as the workers can run at once, up to _ENOUGH. For 4 workers that run one job each,
+        that is 4 of 4 jobs, or 20 of 40.
         """
         by_state = self._jobs.by_state
         held = len(self._jobs)

@@ -82,8 +82,9 @@ class PoolCore:
     def capacity(self) -> int:
         """Return how many messages the pool should hold, which is its number of slots.
 
-        The prefetch grows with the number of completed jobs, so that a message that crashes the
-        whole machine affects few other messages.
+        The prefetch starts at 1 and grows by one with each completed job, so that a message that
+        crashes the whole machine affects few other messages. A worker has no slots for jobs that it
+        may not take.
         """
         if self.is_stopping:
             return 0
@@ -107,7 +108,7 @@ class PoolCore:
         self._start_jobs(now)
 
         for settle in self._batching.take(now, hurries=self.is_stopping):
-            goes_to_shard = not isinstance(settle.route, str)
+            goes_to_shard = not isinstance(settle.route, str)       # true only for acknowledgements
             if goes_to_shard:
                 settle.leases = self.leasing.replace(settle.jobs, self.capacity())
                 if self.settings.auto_prefetch and not self.is_stopping:
@@ -119,6 +120,7 @@ class PoolCore:
             self.leasing.refill(self.capacity(), now)
         if now >= self._extend_at:
             self._extend_leases(now)
+        # While no poll is scheduled, `tick` checks each time whether the pool is still idle.
         if now >= self.polling.wake_at or self.polling.wake_at == math.inf:
             self.polling.tick(now)
 
@@ -128,7 +130,7 @@ class PoolCore:
 
     def _start_jobs(self, now: float) -> None:
         """Give the READY jobs to workers in order, until one of the jobs has to wait."""
-        self.polling.held_until = math.inf
+        self.polling.held_until = math.inf      # `holds` sets it again if a job still has to wait
         if self.jobs.by_state[SUSPECTED] or self._suspects.draining:
             self._start_suspects(now)
         ready = self.jobs.by_state[READY]
@@ -139,7 +141,7 @@ class PoolCore:
                 self._drop(job, now)
             elif needs_poll and self.polling.holds(job, now):
                 return
-            elif job.crashes:
+            elif job.crashes:       # a poll has found that its last attempt crashed
                 self.jobs.move(job, SUSPECTED)
                 self._start_suspects(now)
             else:
@@ -238,7 +240,8 @@ class PoolCore:
         job.is_async = is_async
         self.stopping.set_limit(job, limit_s, now)
 
-        # While the job was only SENT, it could not be told to stop.
+        # While the job was only SENT, it could not be told to stop, so tell it now. It must also
+        # learn of a cancel if `stopped_for` is another cause.
         if job.stopped_for is not None:
             self.stopping.stop(worker, job, job.stopped_for, job.kill_at)
         if job.is_cancelled:
@@ -263,6 +266,8 @@ class PoolCore:
         the traceback of a failure. `has_exited` means that the function has called sys.exit(0).
         """
         job.trace = trace
+        # Retry and Reject leave no traceback. A time limit or a release may have none either, but
+        # the function has not asked for those.
         job.chose_ending = not trace and cause is not Cause.TIME_LIMIT and ending.verb != "release"
 
         # A job that was told to stop may have exited for that reason, with its work incomplete.
@@ -288,7 +293,7 @@ class PoolCore:
                 continue
             if worker.is_killed and job.stopped_for is not None:
                 cause = job.stopped_for
-            else:
+            else:       # the pool has not killed the worker
                 cause = Cause.CRASHED
             self._end_attempt(worker, job, now, cause, job.ending_for(cause, how), result=None)
 
@@ -323,20 +328,21 @@ class PoolCore:
         if job.is_cancelled and ending != ACK:
             cause = Cause.CANCELLED
             ending = ending_of(cause)
-        if job.outcome is None:
+        if job.outcome is None:     # the usual case: the pool has yet to settle the message
             job.cause = cause
             job.ending = ending
             job.result = result
         elif job.cause is None and job.ending == ending:
-            # The worker has sent this same ending to the cluster, so the cause belongs to it.
+            # The job has settled its message with this same ending, so `cause` explains it.
             job.cause = cause
         self._batching.add(job, now)
 
     # --- events from the cluster
 
     def settled(self, settle: Settle, now: float, has_moved: bool = False) -> None:
-        """Answer a Settle. Its jobs have their outcomes, unless the request was refused.
+        """Answer a Settle: remove its jobs, and make the jobs that it has leased READY.
 
+        Each job has the cluster's answer in `job.outcome`, unless the request was refused.
         With `has_moved`, a queue was not on the request's shard, and the jobs are settled again.
         """
         self._batching.answered(settle, now)
@@ -353,12 +359,13 @@ class PoolCore:
             is_acknowledged = job.is_acknowledged
             if is_acknowledged:
                 self.completed += 1
+            # A cancel request for the message may be left, which one more poll completes.
             if job.is_cancelled or not is_acknowledged:
                 self.polling.due[job.message.queue] = None
             self.leasing.answered(job.message.queue)
 
     def requeued(self, requeue: Requeue) -> None:
-        """Answer a Requeue."""
+        """Answer a Requeue. One more poll completes any cancel requests for its messages."""
         self.leasing.requeued(requeue)
         for job in requeue.jobs:
             self.polling.due[job.message.queue] = None
@@ -366,8 +373,8 @@ class PoolCore:
     def extended(self, extend: Extend, stale: list[Job]) -> list[Job]:
         """Answer an Extend, and return the jobs that have lost their lease.
 
-        `stale` are the jobs whose lease the cluster did not extend. The first such answer proves
-        nothing, because an acknowledgement may be in flight.
+        `stale` are the jobs whose lease the cluster did not extend. A lease counts as lost only
+        at the second such answer, because the first may be due to an acknowledgement in flight.
         """
         self._extending.remove(extend.route)
         for job in stale:
@@ -398,7 +405,7 @@ class PoolCore:
             worker.closed_by.add(job)
             self.stopping.stop(worker, job, Cause.CANCELLED, now + self.settings.grace_s)
             return
-        is_in_table = job in self.jobs.by_state[job.state]
+        is_in_table = job in self.jobs.by_state[job.state]      # it may have left during the poll
         if is_in_table and job.state in (READY, SUSPECTED):
             self._drop(job, now)
 

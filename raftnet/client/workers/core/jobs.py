@@ -27,7 +27,7 @@ from raftnet.wire.queueresults import Outcome
 class State(enum.IntEnum):
     """The state of a job. The order matters, because states are compared and used in slices."""
 
-    EARLY = 0           # leased by an acknowledgement whose jobs are still SETTLING
+    EARLY = 0           # leased with an acknowledgement; READY once that Settle is answered
     READY = 1           # waits for a worker
     SUSPECTED = 2       # may have caused a crash, and waits for a worker (see suspects.py)
     SENT = 3            # a worker has the job, but has not called the function yet
@@ -70,13 +70,13 @@ class Worker:
     """The core's view of a worker process."""
 
     jobs_left: float        # how many more jobs the worker may be given; may be infinite
-    jobs_taken: int = 0
+    jobs_taken: int = 0     # how many jobs it has been given so far
     jobs: dict[int, "Job"] = field(default_factory=dict)    # its current jobs, by delivery number
     probed_until: float = math.inf      # its deadline for naming the job that blocks its event loop
     is_killed: bool = False
     suspects: set["Job"] = field(default_factory=set)       # its jobs that may have caused a crash
-    # The worker gets no new job while this set has any members, because the new job could die with
-    # them. They are cancelled jobs, and suspects that run alone.
+    # Its cancelled jobs, and its suspects that run alone. While there are any, the worker gets no
+    # new job, because the worker may soon be killed or crash.
     closed_by: set["Job"] = field(default_factory=set)
 
 
@@ -96,8 +96,8 @@ class Job:
     is_cancelled: bool = False
     soft_at: float = math.inf           # when the soft limit expires
     limit_at: float = math.inf          # when the time limit expires
-    is_async: bool = False
-    stopped_for: Cause | None = None    # becomes `cause` if the pool kills the worker
+    is_async: bool = False              # it runs in an asyncio task, which the worker can cancel
+    stopped_for: Cause | None = None    # why it must stop; becomes `cause` if its worker is killed
     kill_at: float = math.inf           # when the grace time ends
 
     # For settling the message, and for the log:
@@ -110,7 +110,9 @@ class Job:
     cause: Cause | None = None
     chose_ending: bool = False          # the function chose the ending, for example with Retry
     result: JobResult | None = None
-    is_child: bool = False              # a child of a gather; the pool may have to wake its parent
+    # Whether the job is a child of a gather, whose parent the pool may have to wake. It is cleared
+    # when the pool finds that the parent is not waiting.
+    is_child: bool = False
     trace: str = ""                     # the traceback of the function's exception
     outcome: Outcome | None = None      # the cluster's answer, once the message is settled
 

@@ -13,8 +13,8 @@ together, the pool has a *surplus* of messages. These run next, or are requeued 
 The late messages of a stalled queue (see stalls.py) are never requeued, because a slow shard would
 otherwise never get its turn.
 
-A pool in burst mode sends a waiting lease only to a queue whose limits hold ready messages back. A
-paused queue counts as empty.
+A *burst* is a pool that exits when there is nothing to do (`--burst`). It sends a waiting lease
+only to a queue whose limits hold ready messages back. A paused queue counts as empty.
 """
 
 import math
@@ -110,9 +110,11 @@ class Leasing:
             if self._jobs or self._stalls.stalled:
                 for consumer in self._consumers.values():
                     consumer.empty_after = None
+        # Before a burst ends, it asks each queue again that was found empty before the last job
+        # ended, because that job may have enqueued more.
         if self._settings.burst and not occupied and not self._count_active_queues():
             for consumer in self._consumers.values():
-                if consumer.empty_after != self._jobs.removed:      # a job may have enqueued more
+                if consumer.empty_after != self._jobs.removed:
                     consumer.empty_after = None
 
         while occupied < capacity:
@@ -152,7 +154,9 @@ class Leasing:
             if not waits:
                 self._reserving.append(lease)
                 if stalled and self._stalls.stall_if_doubted(queue):
-                    continue        # the queue keeps its turn, as its messages may be requeued
+                    # The lease occupies no slots. The queue keeps its turn, because its messages
+                    # may be requeued.
+                    continue
                 free -= count
             self._consumers[queue] = self._consumers.pop(queue)     # the queue has had its turn
         return has_asked
@@ -187,6 +191,7 @@ class Leasing:
         return count
 
     def _needs_waiting_lease(self, consumer: _Consumer) -> bool:
+        """Return whether a queue's next lease should wait for a message instead of reserving."""
         if self._settings.burst:
             return consumer.is_held_back
         is_only_queue = len(self._consumers) == 1
@@ -213,7 +218,8 @@ class Leasing:
             consumer.empty_after = lease.removed
         if not messages:
             consumer.is_held_back = is_held_back
-        # A queue that only counts as stalled because of its shard does not pin its messages.
+        # Pin the late messages of a stalled queue, so that they are never requeued. The value is
+        # False for a queue that only counts as stalled because its shard is doubted.
         is_pinned = self._stalls.stalled.get(lease.queue, False)
         for message in messages:
             self._jobs.add(Job(message, READY, is_pinned))
@@ -238,7 +244,7 @@ class Leasing:
         wanted = len(jobs)
         if stalled:
             wanted -= sum(job.message.queue in stalled for job in jobs)
-        free = capacity - self._occupied_slots() + wanted
+        free = capacity - self._occupied_slots() + wanted       # once these jobs have left
         if wanted == 1:     # for speed: one message needs no count of the queues
             share = 1
         else:
@@ -256,7 +262,9 @@ class Leasing:
                 wanted -= count
             elif (self._needs_waiting_lease(consumer)
                   and len(consumer.leases) < self._leases_max(len(self._consumers))):
-                break       # leave the other slots to `refill`, which sends this queue's lease
+                # This queue has the turn, and lacks a waiting lease. Only `refill` sends those, so
+                # leave the remaining slots to it.
+                break
             if not wanted or len(leases) == _REPLACING_MAX:
                 break
         for lease in leases:        # these queues have had their turn
@@ -334,7 +342,7 @@ class Leasing:
     def requeued(self, requeue: Requeue) -> None:
         """Answer a Requeue. A message that an older cluster could not take back is READY again."""
         for job in reversed(requeue.jobs):      # the oldest job first
-            job.is_pinned = True
+            job.is_pinned = True        # if it stays, do not try to requeue it again
             if job.message.settled:
                 self._jobs.move(job, state=None)
             else:

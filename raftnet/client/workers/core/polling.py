@@ -65,7 +65,7 @@ class Polling:
         return True
 
     def polled(self, poll: Poll, ids: set[int] | None) -> list[Job]:
-        """Return the pool's unfinished jobs that have a cancel request.
+        """Note that a Poll has ended, and return the unfinished jobs that have a cancel request.
 
         `ids` are the messages with a request, or None if the cluster did not answer. The requests
         for all other messages are completed with a Cancel.

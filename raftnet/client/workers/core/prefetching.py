@@ -65,6 +65,7 @@ class Prefetching:
         """Return the leases of extras from `queues`, to be sent with an acknowledgement."""
         settings = self._settings
         extras = self._jobs.extras
+        # By queue: the extras that remain once the requests in flight are answered.
         unsettled = Counter([job.message.queue for job in extras if job.state < SETTLING])
         held = self._requested + unsettled
 
@@ -91,9 +92,10 @@ class Prefetching:
         return leases
 
     def _allowed_extras(self, queue: str) -> int:
-        """Return how many extras a queue may have.
+        """Return how many extras a queue may have: about AHEAD_S of work for each running job.
 
-        Like a fixed prefetch, the number grows with the jobs that have ended.
+        The queues with quick jobs share that amount. A queue never gets more extras than the number
+        of its jobs that have ended, so the number grows gradually.
         """
         pace = self._paces.get(queue)
         if pace is None or not pace.is_unlimited:

@@ -32,7 +32,8 @@ class Stopping:
     def set_limit(self, job: Job, limit_s: float | None, now: float) -> None:
         """Start a job's soft limit and time limit, or start them again.
 
-        A job that is only SENT gets extra time to start.
+        The time limit already runs while a job is only SENT, in case its worker never starts it.
+        Such a job gets CANCEL_S more, and its limits start again when it starts.
         """
         if job.policy.soft_limit_s is not None:
             job.soft_at = now + job.policy.soft_limit_s
@@ -83,10 +84,17 @@ class Stopping:
         self.wake_at = max(next_deadline, now + _SCAN_S)
 
     def _on_time_limit(self, worker: Worker, job: Job, now: float) -> None:
-        if job.state is SENT:       # the worker has not even started the job
+        """Stop a job whose time limit has expired.
+
+        Only an async job gets a grace time, because its worker can cancel it. A job that runs in
+        the worker's main thread can be stopped only by killing the worker, which happens at once.
+        """
+        if job.state is SENT:
+            # The worker is stuck, and has not started the job in all that time, so there is nothing
+            # to tell it. `limit_at` stays set: a later scan repeats this, but probes or kills once.
             self._probe_or_kill(worker, now)
             return
-        job.limit_at = math.inf
+        job.limit_at = math.inf     # so that later scans do not tell the job again
         kill_at = now
         if job.is_async:
             kill_at += CANCEL_S

@@ -27,7 +27,11 @@ class Suspects:
         self._workers = workers
 
     def worker_for(self, job: Job, now: float) -> Worker | None:
-        """Assign a suspect to a worker and return the worker, or return None if the job waits."""
+        """Assign a suspect to a worker and return the worker, or return None if the job waits.
+
+        A job that should run alone waits for a drain. After DRAIN_S, it starts beside the worker's
+        remaining jobs.
+        """
         drain_until = min(self.wake_at, now + DRAIN_S)      # a running drain keeps its deadline
         self.stop_draining()
         candidates = [worker for worker in self._workers if self._has_room(worker, job)]
