@@ -149,23 +149,26 @@ class WorkerPool:
         await supervisor.run()
 
     async def _supervise_and_reload(self, program: Program, pool_log: PoolLog) -> None:
-        """Run the pool, and restart it after each change of a source file."""
+        """Run the pool, and restart it after each change of a source file.
+
+        An error that an edit may fix, such as a failed import, does not end the pool: it waits for
+        the next change. An unreachable cluster ends only the first run."""
         sources = Sources()
         while not self._is_stopped:
-            is_restart = bool(sources)
+            is_restart = bool(sources)      # only an earlier run can have reported files
             sources.refresh()
             run = asyncio.create_task(self._supervise(program, pool_log, sources))
             has_changed = await self._watch_sources(run, sources, pool_log)
             error = run.exception()
-            may_be_in_source = isinstance(error, RaftnetError) and type(error) is not NoAnswerError
+            edit_may_fix = isinstance(error, RaftnetError) and type(error) is not NoAnswerError
             if isinstance(error, NoAnswerError) and is_restart:
                 pool_log.warn(f"{error}; retrying")
-            elif may_be_in_source and sources:
+            elif edit_may_fix and sources:
                 sources.add_folders()
                 pool_log.warn(f"{error}; waiting for a source file to change")
                 while not sources.changed() and not self._is_stopped:
                     await asyncio.sleep(POLL_S)
-            elif error or not has_changed:
+            elif error or not has_changed:      # any other error, a stop, or the end of a burst
                 run.result()        # raises the error, if there is one
                 return
 
@@ -225,6 +228,7 @@ def _checked_grace(time: Time) -> float:
 
 
 def _checked_limit(time: Time | None, name: str) -> float | None:
+    """Return a time limit in seconds, or None for no limit."""
     if time is None:
         return None
     seconds = to_seconds(time, name)

@@ -77,6 +77,7 @@ class Broker:
         return self._requeue(request)
 
     async def _lease(self, lease: Lease) -> None:
+        """Lease messages, and pass them to the core. A burst is a pool with `--burst`."""
         is_burst = self._core.settings.burst
         wait_s: float
         if not lease.waits:
@@ -100,6 +101,7 @@ class Broker:
         self._core.leasing.leased(lease, [], has_more, is_held_back)
 
     async def _poll(self, poll: Poll) -> None:
+        # A crash can affect other jobs only if a worker runs several at once.
         counts_crashes = self._core.settings.concurrency > 1
         try:
             requested_ids, removed = await self._cluster.try_once(
@@ -109,7 +111,7 @@ class Broker:
             if may_heal(error):
                 requested_ids = None        # the core polls again
             else:
-                requested_ids = set()
+                requested_ids = set()       # a retry cannot help, so assume that there are none
         self._core.polled(poll, requested_ids, removed, self._clock())
 
     async def _cancel(self, cancel: Cancel) -> None:
@@ -144,7 +146,7 @@ class Broker:
             if is_shut_out(error):
                 self._log.warn(f"leases are no longer extended: {error}")
                 for job in jobs:
-                    job.message.note_end()
+                    job.message.note_end()      # it counts as settled, so no Extend includes it
             return []
         return [job for job, outcome in zip(jobs, outcomes) if outcome == Outcome.STALE]
 

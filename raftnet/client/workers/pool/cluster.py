@@ -38,7 +38,8 @@ class Cluster:
 
     def __init__(self, client: ClientBase, log: PoolLog) -> None:
         self.timeout_s: float | None = None     # the time limit of a call, if the user has set one
-        if not client._nodes.timeouts.follows:
+        has_own_timeout = not client._nodes.timeouts.follows
+        if has_own_timeout:
             self.timeout_s = client.timeout_s
         self._nodes = copy.copy(client._nodes)      # the copy is bound to the same cluster id
         self._nodes.redirected = None               # do not report redirects to the leader
@@ -76,7 +77,7 @@ class Cluster:
         try:
             while True:
                 done, _ = await asyncio.wait([request], timeout=_CONNECT_S)
-                if done or self.is_sharded:
+                if done or self.is_sharded:     # the pool has a map, so some shard has answered
                     break
             if request.done():
                 request.result()
@@ -92,8 +93,8 @@ class Cluster:
             nodes.nobody = self._report_outage
 
     def _report_outage(self, text: str) -> None:
-        """Log that no node can be reached. The time limit is cut from the text, because a pool
-        keeps trying."""
+        """Log that no node can be reached. The text is cut before "for up to", because a pool keeps
+        trying without a time limit."""
         self._retries.report(text.partition(" for up to ")[0])
 
     async def try_once(self, call: Call) -> Any:

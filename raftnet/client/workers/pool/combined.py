@@ -38,7 +38,7 @@ class Combined(NamedTuple):
         """Return the result of each command. Errors and resumption are as for a single command,
         but if this call is cancelled, the leases that it has taken are left to expire."""
         routes = runner._routes
-        if not routes.is_needed:
+        if not routes.is_needed:        # no shards are known
             return await self._send(runner, routes.home, self.commands, resumes)
 
         owners = []     # for each command, the shards that own its queues and keys
@@ -46,7 +46,7 @@ class Combined(NamedTuple):
             subjects = subjects_of(command[OPERATION_AT:])
             owners.append({routes.owner_of(slot_of(subject)) for subject in subjects})
         results = [_MOVED] * len(owners)
-        if len(owners[0]) != 1:
+        if len(owners[0]) != 1:     # the first command spans several shards, so nothing is sent
             return results
 
         (shard,) = owners[0]
@@ -61,7 +61,7 @@ class Combined(NamedTuple):
                     resumes: Resumes) -> list[Result]:
         """Send commands to one shard. `resumes` decides whether to keep waiting after a timeout."""
         link = runner._for_this_loop.at(nodes)
-        slot = link.take()
+        slot = link.take()      # holds a session, which is ours until we give it back
         session = slot.session
         session.submit_many(commands)
         try:
@@ -76,7 +76,7 @@ class Combined(NamedTuple):
             if results is None:
                 raise MalformedError("unexpected reply: a message id, but nothing was enqueued")
         except BaseException:
-            if session.unanswered:
+            if session.unanswered:      # its request may still be executed, so do not reuse it
                 link.discard(slot)
             else:
                 link.give_back(slot)

@@ -33,7 +33,8 @@ from raftnet.client.workers.pool.tracebacks import Tracebacks
 class Driver:
     """Runs the core of one pool on the current event loop.
 
-    `on_end` is called with None at the end of a burst, or with an error that ends the pool."""
+    `on_end` is called with an error that ends the pool, or with None when a pool with `--burst` has
+    nothing left to do."""
 
     def __init__(self, settings: Settings, cluster: Cluster, log: PoolLog, stores_tracebacks: bool,
                  on_end: Callable[[BaseException | None], None]) -> None:
@@ -47,7 +48,8 @@ class Driver:
         self.publisher = self._broker.publisher
         self._tracebacks = Tracebacks(cluster, log)
         self._processes: dict[Worker, WorkerProcess] = {}
-        # The requests in flight, by the asyncio task that sends each.
+        # The requests in flight, by the asyncio task that sends each. No key is ever None; the type
+        # only has to accept the result of asyncio.current_task().
         self._requests: dict[asyncio.Task[None] | None, Request] = {}
         # Attempts that ended with their process. The next process reports them to the app.
         self._aborted: list[channel.Aborted] = []
@@ -71,10 +73,11 @@ class Driver:
         return died
 
     def _note_aborted(self, jobs: list[Job]) -> None:
-        """Remember which tasks among the jobs of a dead process have lost an attempt."""
+        """Remember which of a dead process's jobs have used an attempt, to tell the app later."""
         for job in jobs:
             if not job.task or job.outcome is not None:
                 continue        # it is no task, or it has settled its message itself
+            # A job without an ending has not started, and a release uses no attempt.
             if job.ending is not None and job.ending.verb != "release":
                 message = job.message
                 self._aborted.append(channel.Aborted(
@@ -83,7 +86,8 @@ class Driver:
     def on_report(self, process: WorkerProcess, report: Any) -> None:
         """Pass a worker's report to the core, and schedule a turn if the core may have to act.
 
-        Every job causes two plain tuples. For speed, they are handled here without helpers."""
+        A successful job sends two reports, at its start and at its end. They are plain tuples
+        (kind, delivery, *details). For speed, they are handled here without helpers."""
         core = self.core
         worker = process.worker
         now = self._loop.time()
@@ -108,7 +112,7 @@ class Driver:
                 core.started(worker, job, kind == channel.STARTED_ASYNC, limit_s, now)
                 if job.stopped_for is None and not job.message.lost:
                     # An ordinary start needs no turn, but it may bring the next deadline forward.
-                    if limit_s or policy_fields:
+                    if limit_s or policy_fields:        # a policy may have a soft limit
                         self._set_timer(core.stopping.wake_at)
                     return
         elif not self._on_other_report(process, report, now):
@@ -143,8 +147,8 @@ class Driver:
 
     def _on_failure(self, worker: Worker, job: Job, report: channel.Failed | channel.Finished,
                     now: float) -> None:
-        """End a job that has failed. A worker sends Finished only if the checkout was downgraded
-        while this pool was running."""
+        """End a job that has failed. Finished is the older form of Failed. A worker sends it only
+        if raftnet was downgraded while this pool was running."""
         if isinstance(report, channel.Failed):
             self.core.finished(worker, job, now, report.ending, report.trace, cause=report.cause)
             is_retry = report.is_retry
@@ -152,7 +156,7 @@ class Driver:
             self.core.finished(worker, job, now, report.ending, report.trace, report.result,
                                cause=Cause.RAISED)
             is_retry = type(report) is channel.Retried
-        if is_retry:
+        if is_retry:        # `raise Retry from error` has a traceback, but is the function's choice
             job.chose_ending = True
         if job.trace and self._stores_tracebacks:
             self._tracebacks.add(job)
@@ -187,6 +191,7 @@ class Driver:
         self.turn(due)
 
     async def _perform(self, request: Request) -> None:
+        """Send a request, and take a turn after its answer. An error ends the pool."""
         try:
             await self._broker.perform(request)
         except Exception as error:  # noqa: BLE001  # the pool raises it
@@ -228,6 +233,7 @@ class Driver:
 
 
 def _running_job(worker: Worker) -> Job | None:
+    """Return the first of a worker's jobs that has started, or None."""
     for job in worker.jobs.values():
         if job.started:
             return job

@@ -75,6 +75,7 @@ class PoolLog:
 
         reason = job.ending.reason
         if outcome == "done" and job.result is not None and job.result.failed:
+            # The function has returned, but its result could not be stored.
             outcome = "failed"
             reason = job.result.data.decode("utf-8", "replace")
         name, fields = _identify(job)
@@ -97,8 +98,8 @@ class PoolLog:
         self._add(level, line, job.trace.rstrip(), fields)
 
     def forward(self, logged: Logged, job: Job | None) -> float:
-        """Log the record of a worker process. Returns the seconds for which the pool should read
-        nothing more from that process."""
+        """Log the record of a worker process, which belongs to `job` unless that is None. Returns
+        the seconds for which the pool should read nothing more from that process."""
         characters = sum(len(value) for value in logged.fields.values() if type(value) is str)
         units = 1 + characters // _UNIT_CHARACTERS
         waiting_units = self._added_units - self._handled_units
@@ -159,7 +160,8 @@ class PoolLog:
                     _handle_forwarded(record, files)
             self._handled_units += units
             if files is None and record.levelno == logging.INFO:
-                # Waking for each line would take the GIL just when the pool starts its next jobs.
+                # While lines follow each other quickly, sleep and let them collect. Waking for each
+                # line would take the GIL just when the pool starts its next jobs.
                 if record.created < previous_created + _BUSY_S and self._records.empty():
                     self._closing.wait(_COLLECT_S)
                 previous_created = record.created
@@ -237,7 +239,7 @@ def _outcome(job: Job) -> str:
     """Return the log's word for what has happened to a job's message."""
     assert job.ending is not None
     if job.outcome is None:
-        return "unconfirmed"
+        return "unconfirmed"        # the request was refused, or the pool ended before the answer
     if job.ending == CANCELLED:
         return "cancelled"
     if job.outcome == Outcome.STALE:

@@ -32,7 +32,7 @@ class Orphans:
         try:
             while (zombie := os.waitid(os.P_ALL, 0, _PEEK_FLAGS)) is not None:
                 if zombie.si_pid in workers or not self._is_orphan(zombie.si_pid):
-                    return
+                    return      # waitid would only find the same zombie again
                 os.waitpid(zombie.si_pid, os.WNOHANG)
         except ChildProcessError:           # there is no child, or it was reaped meanwhile
             return

@@ -39,7 +39,8 @@ def read(caller: CallerState, poll: Poll,
 
 
 def _removed_jobs(caller: CallerState, poll: Poll) -> Steps[list[Job]]:
-    """Return the jobs whose messages a cancel has removed, among the jobs of an earlier poll."""
+    """Return the jobs whose messages a cancel has removed after their lease was lost. A job is
+    checked only from its second poll on."""
     candidates = [job for job in poll.jobs if job.is_polled and not job.is_cancelled]
     keys = [JobKeys(poll.queue, job.message.id).stopped for job in candidates]
     existing_keys = yield from workflows.existing(caller, keys)
@@ -47,7 +48,7 @@ def _removed_jobs(caller: CallerState, poll: Poll) -> Steps[list[Job]]:
     for job, key in zip(candidates, keys, strict=True):
         if key not in existing_keys:
             continue
-        # If the message is leased, it has been redriven since the cancel.
+        # If the message is leased, it has been redriven since the cancel, and its job may continue.
         query = Query(queue_name(poll.queue), State.LEASED, job.message.id, body_bytes_max=0)
         leased = yield from messages.read_page(query)
         if not leased.messages:

@@ -41,7 +41,8 @@ class WorkerProcess(asyncio.BufferedProtocol):
                  on_report: Callable[["WorkerProcess", Any], None]) -> None:
         self.worker = Worker(jobs_max)      # the core's record of this process
         self.pid = 0
-        self.is_described = False           # its imports and setup have ended
+        # Whether it has sent Described, which the first process does after its imports and setup.
+        self.is_described = False
         self._startup = startup
         self._on_report = on_report
         self._loop = asyncio.get_running_loop()
@@ -100,6 +101,7 @@ class WorkerProcess(asyncio.BufferedProtocol):
         """Wait until the process has ended and its reports are read, and return how it ended."""
         assert self._popen is not None, "it was started"
         await self._closed.wait()
+        # A process that has closed its socket is killed unless it exits in time.
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(self._exited.wait(), _EXIT_S)
         self.kill()
@@ -135,6 +137,7 @@ class WorkerProcess(asyncio.BufferedProtocol):
             self._loop.call_soon_threadsafe(self._on_exit)
 
     def _on_exit(self) -> None:
+        """Note that the process has ended, and end any pause so that its last reports are read."""
         self.worker.jobs_left = 0
         self._exited.set()
         if self._transport is not None:

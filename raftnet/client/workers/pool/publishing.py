@@ -39,7 +39,7 @@ RETRY_S = 10                # its last write has failed
 IDLE_S = 30
 
 LAST_WRITE_S = 2.0          # how long a pool that has settled all messages waits for its write
-TASKS_MAX = 500             # further tasks of a queue are counted without their names
+TASKS_MAX = 500             # further tasks of a queue are counted together under one name
 RUNNING_MAX = 1_000         # the running jobs that are listed for each queue
 _LARGE_BYTES = 64 * 1024    # a larger value is written only every BUSY_S
 _REQUEST_BYTES = 512 * 1024     # a request of this size takes no further key
@@ -51,11 +51,11 @@ _DONE = Outcome.DONE        # an optimisation: looking up a member of an enum is
 class _Queue:
     """The figures of one queue, and when to write them."""
 
-    is_published: bool
+    is_published: bool      # whether its key is written at all
     tallies: dict[str, Tally] = field(default_factory=dict)     # by task
     running: list[Job] = field(default_factory=list)            # as of the last tick
     has_changed: bool = True            # since the last write
-    changed_interval_s: int = CHANGED_S
+    changed_interval_s: int = CHANGED_S     # the interval while `has_changed`
 
     @property
     def interval_s(self) -> int:
@@ -91,7 +91,8 @@ class Publisher:
             "processes": core.settings.processes,
             "concurrency": core.settings.concurrency,
         }
-        self._unnamed = UNKNOWN     # stands for the task of a job that has none
+        # The task name for jobs that have none, and for the tasks beyond TASKS_MAX.
+        self._fallback_name = UNKNOWN
         self._queues: dict[str, _Queue] = {}
         # The durations of the jobs that have ended since the last tick, by queue, task and outcome.
         # They are tallied in bulk, to keep `add` fast.
@@ -100,8 +101,9 @@ class Publisher:
         self._writes: dict[Hashable, asyncio.Task[None]] = {}       # the latest of each shard
 
     def start(self, has_app: bool) -> None:
-        """Start counting and writing. Jobs that end before this call are not counted."""
-        self._unnamed = UNKNOWN if has_app else FUNCTION
+        """Start counting and writing. Jobs that end before this call are not counted, nor are
+        those of a queue whose name is too long for a key."""
+        self._fallback_name = UNKNOWN if has_app else FUNCTION
         self._queues = {name: _Queue(is_published=has_app) for name in self._core.settings.queues
                         if len(to_bytes(name)) <= JOB_QUEUE_BYTES_MAX}
         self._ticking = asyncio.create_task(self._run())
@@ -113,8 +115,10 @@ class Publisher:
             if queue not in self._queues or job.started is None:
                 continue
             task = job.task
+            # An optimisation for the usual case. If the job has acknowledged its message itself, it
+            # may still have failed, but then its ending is an unpickled copy of ACK.
             if job.ending is ACK and job.outcome == _DONE and job.result is None:
-                outcome = "done"        # an optimisation for the usual case
+                outcome = "done"
             else:
                 outcome = outcome_of(job)
                 if job.cause is Cause.UNKNOWN_TASK:
@@ -124,11 +128,12 @@ class Publisher:
             self._ended[queue, task, outcome].append(job.duration_s)
 
     def _tally(self, queue: str, task: str) -> Tally:
-        """Return the Tally of a task, which is created at its first use."""
+        """Return the Tally of a task, which is created at its first use. Jobs without a task, and
+        the tasks beyond TASKS_MAX, share one."""
         tallies = self._queues[queue].tallies
         has_no_room = task not in tallies and len(tallies) >= TASKS_MAX
         if not task or has_no_room:
-            task = self._unnamed
+            task = self._fallback_name
         if task not in tallies:
             tallies[task] = Tally(self._clock())
         return tallies[task]
@@ -139,8 +144,9 @@ class Publisher:
             await asyncio.sleep(CHANGED_S)
 
     def tick(self, second: int | None) -> None:
-        """Start the writes that are due in this second of the pool's life. With None, the pool is
-        ending, and all published queues are written."""
+        """Start the writes that are due when the pool is `second` seconds old. With None, the pool
+        is ending, and all published queues are written. Otherwise a shard is skipped while its
+        earlier write is in flight."""
         is_last = second is None
         self._tally_ended_jobs()
         self._note_running_jobs()
@@ -156,6 +162,8 @@ class Publisher:
                 self._writes[shard] = asyncio.create_task(self._write(names, is_last, earlier))
 
     def _tally_ended_jobs(self) -> None:
+        """Count the jobs that have ended since the last tick. In a pool without an app, start
+        publishing a queue if most of its recent jobs have failed."""
         now = self._clock()
         for (name, task, outcome), durations in self._ended.items():
             tally = self._tally(name, task)
@@ -167,6 +175,7 @@ class Publisher:
         self._ended.clear()
 
     def _note_running_jobs(self) -> None:
+        """Update each queue's running jobs, and start publishing it if one has lost its lease."""
         running_by_queue: defaultdict[str, list[Job]] = defaultdict(list)
         for worker in self._core.workers:
             for job in worker.jobs.values():
@@ -219,6 +228,7 @@ class Publisher:
         now = self._clock()
         running = [self._running_row(job, now) for job in queue.running]
         running.sort(key=lambda row: row.age_s, reverse=True)
+        # `next_s` tells readers the longest time until the next write.
         if is_last:
             next_s = None
         elif running:
@@ -243,7 +253,8 @@ class Publisher:
         else:
             state = "running"
         age_s = round(now - (job.started or now), 1)
-        return _RunningRow(message.id, job.task or self._unnamed, message.deliveries, age_s, state)
+        task = job.task or self._fallback_name
+        return _RunningRow(message.id, task, message.deliveries, age_s, state)
 
     async def finish(self) -> None:
         """Write the final figures, and wait briefly for that, unless no node can be reached."""

@@ -71,7 +71,7 @@ class Settler:
                     await self._wake_parents(children)
             elif settle.ending == CANCELLED:
                 await self._remove_cancelled(jobs)
-            elif settle.ending is not None:
+            elif settle.ending is not None:     # with None, the jobs have settled their messages
                 await self._give_back(settle.ending, jobs)
         except RefusedError as error:
             # A request with leases does not follow a move. The core sends its jobs again.
@@ -103,10 +103,12 @@ class Settler:
     # --- acknowledging
 
     async def _acknowledge(self, jobs: list[Job], settle: Settle | None = None) -> None:
-        """Acknowledge the jobs with their results. With `settle`, also send its leases."""
+        """Acknowledge the jobs with their results, and set their outcomes. Either all jobs have a
+        result, or none has. With `settle`, also send its leases."""
         messages = [job.message for job in jobs]
         results = [job.result for job in jobs if job.result is not None]
-        # Only a request whose results cannot get any smaller waits until the nodes have room.
+        # If the nodes' memory is full, a result is replaced with the short _NO_ROOM. Only a request
+        # that cannot get any smaller waits until there is room.
         waits_for_memory = not results or results == [_NO_ROOM]
         try:
             if results:
@@ -237,7 +239,7 @@ class Settler:
             await self._give_back_together(Ending("nack", delay_s=None, reason=ending.reason), jobs)
             return
         for job, outcome in zip(jobs, outcomes, strict=True):
-            # The message knows the request that was executed: a nack, if a release was refused.
+            # A cluster that is too old to release got a nack instead, which `_ending` records.
             job.ending = job.message._ending or ending
             job.outcome = outcome
 

@@ -81,7 +81,8 @@ class Supervisor:
         self._ready_count = 0           # the keepers whose first process is ready
         # By keeper: the time since which all of its processes have died at their start.
         self._failing_since: dict[object, float] = {}
-        # A shutdown waits for the cluster's replies until this time, whatever its grace time.
+        # A shutdown waits for the cluster's replies until this time, even if its grace time is
+        # over. It is END_S after the shutdown's start or the last exit of a process.
         self._settle_until = 0.0
         self._stopping = asyncio.Event()
         self._hurried = asyncio.Event()
@@ -109,7 +110,8 @@ class Supervisor:
         self.stop()
 
     async def run(self) -> None:
-        """Run until `stop`, or the end of a burst. Raises the error that ended the pool."""
+        """Run until `stop`, or until a pool with `--burst` has nothing left to do. Raises the error
+        that ended the pool."""
         self._connecting = self._start_task(self._connect())
         reaping = asyncio.create_task(self._keep_reaping_orphans())
         await self._stopping.wait()
@@ -148,7 +150,9 @@ class Supervisor:
         try:
             if self._options.client_for is None:
                 await self._cluster.connect(queue_name(self._queues[0]))
-        except RefusedError as error:       # a token may have rights only for the app's queues
+        except RefusedError as error:
+            # Without named queues, the check has used the default queue. A token may have rights
+            # only for the app's queues, so `_begin_serving` checks again.
             if self._options.queues or error.code != ErrorCode.FORBIDDEN:
                 raise
         self._start_task(self._keep_process(is_first=True))
@@ -188,7 +192,7 @@ class Supervisor:
         self._is_serving = True
 
         has_app = bool(app.queues)
-        if has_app or options.tracebacks:
+        if has_app or options.tracebacks:       # without an app, --no-tracebacks also disables this
             self._driver.publisher.start(has_app)
         self._advising = asyncio.create_task(self._advise())
         if has_app:
@@ -213,7 +217,7 @@ class Supervisor:
         """Run one process after another, until the pool stops. This is a keeper.
 
         A process that has taken a job is replaced at once. Otherwise the keeper pauses first, and
-        the pause grows each time."""
+        the pause grows each time. `is_first` marks the keeper of the pool's first process."""
         process = await self._start_initial(is_first)
         if process is None:
             return
@@ -221,7 +225,7 @@ class Supervisor:
         pause_s = PAUSE_S_MIN
         while True:
             died = None
-            if process is not None:
+            if process is not None:     # None after a failed restart
                 died = await self._serve(process)
             if self._stopping.is_set():
                 return
@@ -243,7 +247,7 @@ class Supervisor:
         self._settle_until = clock() + END_S
         self._processes.remove(process)
         if process.worker.jobs_taken or clock() > ready_at + _ALIVE_S:
-            self._failing_since.pop(asyncio.current_task(), None)
+            self._failing_since.pop(asyncio.current_task(), None)       # this start has succeeded
         return died
 
     async def _restart(self, is_first: bool) -> WorkerProcess | None:
@@ -328,6 +332,7 @@ class Supervisor:
             sent_version=channel.VERSION)
 
     async def _report_slow_start(self, process: WorkerProcess) -> None:
+        """Warn at intervals about a process that is still starting. `_start` cancels this."""
         began = clock()
         await asyncio.sleep(SLOW_START_S)
         while not process.is_described:
@@ -356,7 +361,7 @@ class Supervisor:
         for worker in core.workers:     # including a worker without jobs that is slow to exit
             core.stopping.kill(worker, Cause.SHUTDOWN)
         self._driver.turn()
-        if self._processes:
+        if self._processes:     # their jobs can be settled only after they have exited
             settle_s = END_S
         else:
             settle_s = self._settle_until - clock()
@@ -382,6 +387,7 @@ class Supervisor:
 
 
 def _unknown_queue_warning(queue: str, app_queues: list[str]) -> str:
+    """Return the warning, which suggests a similar name, such as "shop/mail" for "mail"."""
     similar = [name for name in app_queues if name.endswith(f"/{queue}")]
     if not similar:
         similar = get_close_matches(queue, app_queues)

@@ -1,7 +1,8 @@
 """Tally: a pool's counts of the attempts of one task (docs/internals/details.md, Figures).
 
-An outcome is one of poolfigures.OUTCOMES. A period holds the attempts of a few seconds. A kind of
-reason stands for all variants of one failure's text.
+An *outcome* is one of the six words that `outcome_of` returns. A *period* holds the attempts of a
+few seconds. A *kind* of reason stands for all variants of one failure's text, such as "no user 17"
+and "no user 42".
 """
 
 from bisect import bisect_left
@@ -28,7 +29,18 @@ _SHUTDOWNS = (Cause.SHUTDOWN, Cause.INTERRUPTED)
 
 
 def outcome_of(job: Job) -> str:
-    """Return one of OUTCOMES for a job that has left the pool."""
+    """Return how the figures count the attempt of a job that has left the pool.
+
+    done          The job has succeeded.
+    failed        The job has failed, whether it is retried or becomes a dead letter.
+    retry         The function has asked for a retry, for example by raising Retry.
+    waiting       The job has released its message to continue later, as a workflow does.
+    cancelled     Somebody has cancelled the job.
+    interrupted   Something else has ended the attempt, such as a shutdown or an expired lease.
+
+    `job.outcome` is a different thing: the cluster's answer to settling the message. Its value DONE
+    means that the command was executed, also for a nack.
+    """
     assert job.ending is not None
     verb = job.ending.verb
     if job.ending == CANCELLED:
@@ -41,6 +53,8 @@ def outcome_of(job: Job) -> str:
         return "interrupted"
 
     if verb == "ack":
+        # The job has a traceback if the function acknowledged the message itself and then raised.
+        # It has a failed result if its return value could not be stored.
         has_failed_result = job.result is not None and job.result.failed
         if job.trace or has_failed_result:
             return "failed"
@@ -55,6 +69,8 @@ def outcome_of(job: Job) -> str:
         if job.is_waiting:
             return "waiting"
         return "interrupted"
+    # Mostly an ordinary nack after an exception, a crash or a time limit, so the job is retried.
+    # A reject also ends here if the queue has no dead-letter queue.
     return "failed"
 
 
@@ -85,8 +101,8 @@ class _Reason(NamedTuple):
     example: str
 
     def weight_at(self, time: float) -> float:
-        """Return the number of failures, which fades to a tenth in WINDOW_S, so that an earlier
-        incident cannot hide a new one."""
+        """Return the number of failures, faded until `time`. It falls to a tenth in WINDOW_S, so
+        that an earlier incident cannot hide a new one."""
         return self.weight * 0.1 ** ((time - self.last_time) / WINDOW_S)
 
 
@@ -104,7 +120,9 @@ class Tally:
         self._copied_at = now
         self._periods: deque[_PeriodCounts] = deque(maxlen=_PERIODS_MAX)
         self._reasons: dict[bytes, _Reason] = {}        # by kind; the latest is last
-        self._blocks_ticks = False      # the last failed job is a schedule's, and is retried
+        # Whether the last failed job is a schedule's, and is retried. It then holds up the
+        # schedule's later messages, which are in the same group.
+        self._blocks_ticks = False
 
     def add(self, outcome: str, durations: list[float], now: float) -> None:
         """Count one attempt with this outcome for each of the durations."""

@@ -36,11 +36,12 @@ class Tracebacks:
         self._has_warned = False
 
     def add(self, job: Job) -> None:
-        """Store the traceback of a failed job in the background, if that is due."""
+        """Store the traceback of a failed job in the background, unless the same failure was stored
+        within REFRESH_S, or the queue has too many."""
         assert job.ending is not None, "the job has ended"
         queue = job.message.queue
         failure = failure_in(to_bytes(job.ending.reason))
-        if not failure:
+        if not failure:     # the reason names no file and line
             return
         key = key_of(to_bytes(queue), failure)
         if not key:     # the queue's name is too long
