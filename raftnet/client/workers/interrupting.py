@@ -8,8 +8,10 @@ raftnet or of a database library, including the callbacks of a commit. If the si
 a protected call, there are two further ways to deliver the exception:
 
 - The signal is repeated until the exception has been raised.
-- A profile function (`sys.setprofile`) raises the exception just before the job's next protected
-  call begins. This is needed because a loop of requests spends almost no time outside of them.
+- A *profile function* raises the exception just before the job's next protected call begins. This
+  is needed because a loop of requests spends almost no time outside of them. Python calls the
+  profile function (`sys.setprofile`) before the first line of every function. If it raises an
+  exception, that function does not run, and its caller gets the exception.
 """
 
 import inspect
@@ -40,8 +42,8 @@ else:                               # Windows
     SIGNAL = vars(signal)["SIGBREAK"]
 
 _REPEAT_S = 0.02
-# The exception never replaces a call of a function with one of these names, because skipping the
-# call would leave a lock held, or a database connection in its transaction.
+# The exception is never raised just before a function with one of these names. The function would
+# not run, which would leave a lock held, or a database connection in its transaction.
 _CLEANUPS = {"__exit__", "__del__", "close", "release"}
 _DATABASE_CLEANUPS = {"rollback", "set_rollback", "savepoint_rollback", "remove", "putconn"}
 # A direct call of a task only passes through this function of raftnet, so it is not protected.
@@ -80,8 +82,9 @@ class Interrupter:
         """Stop interrupting the job, and remove the profile function if it is still installed."""
         self._control = None
         control.interrupt = None
-        if control.causes and os.getpid() == self._pid:
-            with self._send_lock:       # a signal that is being sent arrives before the next job
+        if control.causes and os.getpid() == self._pid:     # told to stop, and not a forked child
+            # The lock waits for a running `_send`, so that its signal arrives before the next job.
+            with self._send_lock:
                 if sys.getprofile() == self._on_call:
                     sys.setprofile(None)
 
@@ -108,26 +111,35 @@ class Interrupter:
             return True
 
     def _on_signal(self, _: int, frame: FrameType | None) -> None:
-        """The signal handler: raise the pending exception, or else install the profile function."""
+        """The signal handler: raise the pending exception if `frame` is in the user's code.
+
+        Otherwise install the profile function, unless one is installed, such as a profiler's.
+        """
         if self._control is not None and self._control.pending:
             self._raise_if_in_user_code(frame)
             if sys.getprofile() is None:
                 sys.setprofile(self._on_call)
 
     def _on_call(self, frame: FrameType, event: str, _: object) -> None:
-        """The profile function: raise the pending exception in place of a protected call."""
+        """The profile function: raise the pending exception just before a protected call begins.
+
+        The event "call" means that `frame` is about to run. The profile function removes itself
+        once no exception is pending.
+        """
         if self._control is None or not self._control.pending:
             sys.setprofile(None)
-        elif event == "call" and _can_be_skipped(frame):
+        elif event == "call" and _may_raise_before(frame):
             self._raise_if_in_user_code(frame.f_back)
 
     def _raise_if_in_user_code(self, frame: FrameType | None) -> None:
-        """Raise the pending exception if no protected call lies between `interruptibly` and the
-        frame. Otherwise return."""
-        if frame is not None and frame.f_globals.get("__name__") == "contextlib":
-            return      # a context manager would be entered, but never left
+        """Raise the pending exception if the frame is in the user's code. Otherwise return.
 
-        # Find the innermost frame of raftnet or of a database library.
+        It is in the user's code if it runs inside `interruptibly`, and inside no protected call.
+        """
+        if frame is not None and frame.f_globals.get("__name__") == "contextlib":
+            return      # raising here could leave a context manager entered, but never exited
+
+        # Find the innermost frame of raftnet or of a database library. It must be `interruptibly`.
         while frame is not None:
             if _is_in_raftnet(frame) or is_in_database_library(frame):
                 break
@@ -143,20 +155,25 @@ class Interrupter:
             raise error
 
 
-def _can_be_skipped(call: FrameType) -> bool:
-    """Return whether this frame begins a protected call that the exception may replace."""
-    name = call.f_code.co_name
+def _may_raise_before(frame: FrameType) -> bool:
+    """Return whether the frame that is about to run is a protected call that is safe to leave out.
+
+    Raising the pending exception now means that the frame's function does not run at all.
+    """
+    name = frame.f_code.co_name
     if name in _CLEANUPS:
         return False
-    if call.f_code.co_flags & (inspect.CO_GENERATOR | inspect.CO_COROUTINE):
-        return False        # the event "call" also occurs when such a frame resumes
-    if is_in_database_library(call):
-        # A private function may be the callback of a weak reference, whose exceptions are ignored.
+    if frame.f_code.co_flags & (inspect.CO_GENERATOR | inspect.CO_COROUTINE):
+        return False        # it may be resuming halfway through, which also counts as a "call"
+    if is_in_database_library(frame):
+        # A private function may be the callback of a weak reference. Python ignores exceptions in
+        # such a callback, so the pending exception would be lost and the job would continue.
         is_public = name[0].isalpha()
         return is_public and name not in _DATABASE_CLEANUPS
-    return _is_in_raftnet(call)
+    return _is_in_raftnet(frame)
 
 
 def _is_in_raftnet(frame: FrameType) -> bool:
+    """Return whether the frame runs raftnet's code, other than the direct call of a task."""
     module_name = str(frame.f_globals.get("__name__"))
     return module_name.startswith("raftnet.") and frame.f_code.co_qualname != _UNPROTECTED_QUALNAME
