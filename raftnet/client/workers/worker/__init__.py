@@ -28,7 +28,8 @@ def main() -> None:
     """Run jobs until the pool closes the channel.
 
     The first command-line argument is the descriptor of the channel's socket. An optional second
-    argument is the descriptor of the resource tracker that the pool's program uses.
+    argument is the descriptor of multiprocessing's resource tracker in the pool's program. With a
+    tracker of its own, the worker would delete that program's shared memory at exit.
     """
     if len(sys.argv) > 2:
         from multiprocessing import resource_tracker
@@ -45,6 +46,7 @@ def main_if_frozen(channel_socket: socket.socket) -> None:
 
 
 def _run(descriptor: int, wait_for_pool_death: Callable[[], object]) -> None:
+    """Set up this process, open the channel on `descriptor`, and serve the pool until it closes."""
     isolation.isolate(wait_for_pool_death)
     channel = Channel(descriptor)
     if hasattr(os, "register_at_fork"):
@@ -69,7 +71,7 @@ def _serve(channel: Channel, startup: Startup) -> None:
             app = function
             functions.prepare(app)
         endpoint = startup.endpoint
-        if startup.is_first:
+        if startup.is_first:        # the pool answers with the cluster that it has chosen
             channel.send(_describe_app(app, endpoint))
             endpoint = channel.receive()
     except MalformedError as error:
@@ -90,8 +92,9 @@ def _serve(channel: Channel, startup: Startup) -> None:
 def _load(startup: Startup) -> Function:
     """Import the main program, call the setup function, and return the job's function.
 
-    The setup function runs before the module of the job's function is imported. If that module is
-    the main program, the setup therefore comes first, unless it is defined there too.
+    The setup must run before the module of the job's function is imported. So the usual order is:
+    main program, setup, the function's module. If the function is in the main program and the setup
+    is not, the setup comes first.
     """
     sys.argv = startup.program.argv
     pending_setup = startup.setup
@@ -113,7 +116,8 @@ def _describe_app(app: Application | None, pool_endpoint: Endpoint | None) -> De
     """Return the app's queues, and also the app's cluster if the pool has not been given one."""
     if app is None:
         return Described(queues=[], endpoint=None)
-    # The pool must not unpickle a subclass of str, because that would import the user's code.
+    # Convert each name to a plain str. Unpickling a subclass, such as the member of an enum, would
+    # import the user's code in the pool.
     queues = [str.__str__(queue) for queue in app.queues]
     if pool_endpoint:
         return Described(queues, endpoint=None)

@@ -85,8 +85,11 @@ class AsyncJobs:
         ownership.start_tracking()
 
     def _install_executor(self, startup: Startup, is_app: bool) -> None:
-        """Set the loop's default executor. An executor that the user's modules have set is kept,
-        unless jobs need threads or have a time limit."""
+        """Make a _TrackingExecutor the loop's default executor.
+
+        An executor that the user's modules have set is kept, unless the pool serves an app, runs
+        plain jobs in threads, or has a time limit.
+        """
         if is_app or self._runs_jobs_in_threads:
             max_threads = startup.concurrency + _SPARE_THREADS
         elif startup.time_limit_s or not getattr(self.loop, "_default_executor", None):
@@ -119,6 +122,7 @@ class AsyncJobs:
             task.add_done_callback(on_task_done)
 
         def on_task_done(task: asyncio.Task[None]) -> None:
+            """Forget the task, and exit the process if `_run_job` itself has failed."""
             self._job_tasks.discard(task)
             try:
                 task.result()
@@ -133,7 +137,7 @@ class AsyncJobs:
                 return
             except (SystemExit, KeyboardInterrupt):
                 # asyncio stops the loop if a task raises one of these. Only the job that awaits the
-                # task should fail, so the loop is started again.
+                # task should fail, so the loop is started again. A job's forked child does exit.
                 if self._channel.is_forked:
                     raise
 
@@ -148,7 +152,7 @@ class AsyncJobs:
     def expire(self, delivery: int) -> None:
         """Cancel a job at its time limit. Any thread may call this."""
         def cancel() -> None:
-            if delivery not in self._expirable:
+            if delivery not in self._expirable:     # the job has ended, or has expired already
                 return
             control, task = self._expirable.pop(delivery)
             control.causes.append(Cause.TIME_LIMIT)
@@ -182,19 +186,21 @@ class AsyncJobs:
             error = raised
 
         self._expirable.pop(job.delivery, None)
-        if job.whole_call is not None and job.whole_call.cancelled():       # it never got a thread
+        if job.whole_call is not None and job.whole_call.cancelled():
+            # A plain job never got a thread, so its message is released without using an attempt.
             control.exception_cause = Cause.NOT_STARTED
             control.ending_without_start = ending_of(Cause.NOT_STARTED)
         if timer is not None:
             timer.cancel()
-        if control.causes:
+        if control.causes:      # the job was told to stop
             await self._await_helpers(job, control.causes, has_failed=error is not None)
         self._report_end(message, value, error)
 
     async def _await_helpers(self, job: Job, causes: list[Cause], has_failed: bool) -> None:
         """Wait for the helpers of a job that a cancel or its time limit has ended.
 
-        If a cancelled job has the process to itself, exit when its helpers take too long.
+        A job that has returned despite a cancel does not count as cancelled. If a cancelled job has
+        the process to itself, exit the process when its helpers take too long.
         """
         is_cancelled = has_failed and Cause.CANCELLED in causes
         if not is_cancelled and Cause.TIME_LIMIT not in causes:
@@ -220,7 +226,11 @@ class AsyncJobs:
         return task
 
     def _find_blocker(self) -> int:
-        """Return the delivery number of the job that blocks the loop, or 0 if no job does."""
+        """Return the delivery number of the job that blocks the loop, or 0 if no job does.
+
+        This runs in another thread. If the loop does not run a callback within _BLOCKED_S, the job
+        that owns the loop's current task is the blocker.
+        """
         callback_has_run = threading.Event()
         self.loop.call_soon_threadsafe(callback_has_run.set)
         if callback_has_run.wait(_BLOCKED_S):
@@ -249,6 +259,7 @@ class _TrackingExecutor(Executor):
     """
 
     def submit(self, function: Any, /, *arguments: Any, **options: Any) -> Future[Any]:
+        """Schedule a call, and record it in the current job, if there is one."""
         future = super().submit(function, *arguments, **options)
         job = ownership.current.get()
         if job is None:
@@ -257,6 +268,7 @@ class _TrackingExecutor(Executor):
         if isinstance(function, WholeJob):
             job.whole_call = future
             if self.lacks_threads:
-                # Give up waiting for a thread. Cancelling has no effect once the call has begun.
+                # Cancel the call if it gets no thread in time, so that `_run_job` releases the
+                # message. Cancelling has no effect once the call has begun.
                 asyncio.get_running_loop().call_later(_THREAD_WAIT_S, future.cancel)
         return future

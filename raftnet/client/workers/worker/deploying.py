@@ -16,9 +16,10 @@ from raftnet.errors import NoAnswerError, RaftnetError, RefusedError
 
 
 def deploy(app: Application | None, channel: Channel, pause_s: float = 0.0) -> None:
-    """Wait for `pause_s`, then make one attempt, and send its result to the pool as Deployed.
+    """Wait for `pause_s`, apply the app's settings and schedules, and send Deployed to the pool.
 
-    After a transient error, send nothing, and start a thread for the next attempt.
+    After a transient error, send nothing, and call this again in a new thread with a longer pause.
+    `app` is None if the pool serves a function, which has nothing to apply.
     """
     time.sleep(pause_s)
     try:

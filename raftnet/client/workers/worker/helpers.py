@@ -11,14 +11,17 @@ EXECUTOR = "asyncio"        # the prefix of the default executor's thread names
 
 
 def has_new_threads(earlier_threads: list[threading.Thread]) -> bool:
-    """Return whether a thread that may belong to a job is running, apart from `earlier_threads`."""
+    """Return whether a thread is running that is neither in `earlier_threads` nor the worker's own.
+
+    The worker's own threads are those of the default executor, and those that store progress.
+    """
     new_threads = set(threading.enumerate()).difference(earlier_threads)
     worker_prefixes = (EXECUTOR, reporting.THREAD)
     return any(not thread.name.startswith(worker_prefixes) for thread in new_threads)
 
 
 def has_processes() -> bool:
-    """Return whether this process has descendants. True if the platform cannot tell."""
+    """Return whether this worker's session has other processes. Always True except on Linux."""
     pid = os.getpid()
     return session_members(pid) != {pid}
 

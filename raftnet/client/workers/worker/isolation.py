@@ -19,7 +19,8 @@ from raftnet.client.core.logs import warn
 from raftnet.client.workers.signals import NUMBERS, Signals
 
 # Starts a real thread even after the user's code has applied the patches of gevent or eventlet.
-# `threading` does not list it, because gevent's patch fails during an import if it finds a thread.
+# `threading` does not list such a thread. That matters, because gevent's patch fails during an
+# import if it finds a thread in that list.
 start_thread = _thread.start_new_thread
 
 DEBUGGING_ADVICE = ("a worker cannot read the keyboard: to debug a task, call it directly or "
@@ -27,7 +28,7 @@ DEBUGGING_ADVICE = ("a worker cannot read the keyboard: to debug a task, call it
 
 
 def isolate(wait_for_pool_death: Callable[[], object]) -> None:
-    """Prepare this process for jobs.
+    """Set up this process's signals, output and `breakpoint()`, and make it die with its pool.
 
     `wait_for_pool_death` is the result of `take_stdin` or `leave_parent`.
     """
@@ -74,7 +75,7 @@ def leave_parent() -> Callable[[], object]:
     assert parent is not None, "started by multiprocessing"
     if hasattr(os, "setsid"):
         os.setsid()
-        signal.pthread_sigmask(signal.SIG_UNBLOCK, NUMBERS)
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, NUMBERS)     # the parent may have blocked them
     return parent.join
 
 
@@ -95,7 +96,7 @@ def _ignore_signals() -> None:
     saved_masks: dict[int, set[int | signal.Signals]] = {}      # by the thread that is forking
 
     def block() -> None:
-        """Hold back a signal that reaches the child before it has the usual handlers."""
+        """Block the signals during a fork. The child would ignore them until `restore_handlers`."""
         saved_masks[threading.get_ident()] = signal.pthread_sigmask(signal.SIG_BLOCK, NUMBERS)
 
     def unblock() -> None:

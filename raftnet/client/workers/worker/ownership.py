@@ -43,6 +43,7 @@ class Job:
         return self.has_started_process and helpers.has_processes()
 
     def _has_busy_threads(self) -> bool:
+        """Return whether one of this job's threads is alive, and is not idle in an executor."""
         for thread in threading.enumerate():
             if _thread_owners.get(thread) is self and not _is_idle_in_executor(thread):
                 return True
@@ -66,6 +67,7 @@ def start_tracking() -> None:
     @functools.wraps(original_start)
     def note_and_start(thread: threading.Thread) -> None:
         job = _calling_job()
+        # All jobs share the default executor's threads, so its calls are tracked instead.
         if job is not None and not thread.name.startswith(helpers.EXECUTOR):
             _thread_owners[thread] = job
         original_start(thread)
@@ -75,6 +77,7 @@ def start_tracking() -> None:
 
 
 def _note_process(event: str, _: object) -> None:
+    """The audit hook: if the event is the start of a process, note that in the calling job."""
     if event not in _PROCESS_EVENTS:
         return
     job = _calling_job()
@@ -97,8 +100,9 @@ def _calling_job() -> Job | None:
 def _is_idle_in_executor(thread: threading.Thread) -> bool:
     """Return whether the thread belongs to a ThreadPoolExecutor, and is waiting for a call.
 
-    A shared executor, such as Django's, keeps the threads that a job has started. The executor has
-    no public way to tell, so this reads the local variables of its `_worker` function.
+    A shared executor, such as Django's, keeps the threads that a job has started, so waiting for
+    their end would take forever. The executor has no public way to tell whether a thread is idle,
+    so this reads the local variables of its `_worker` function.
     """
     frame = sys._current_frames().get(thread.ident or 0)
     if frame is None or frame.f_globals.get("__name__") != "concurrent.futures.thread":
@@ -106,4 +110,4 @@ def _is_idle_in_executor(thread: threading.Thread) -> bool:
     waiting_calls = frame.f_locals.get("work_queue")
     if waiting_calls is None or not waiting_calls.empty():
         return False
-    return "work_item" not in frame.f_locals
+    return "work_item" not in frame.f_locals        # `_worker` deletes it after each call

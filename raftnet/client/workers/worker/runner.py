@@ -137,9 +137,12 @@ class Runner:
     # --- from the pool
 
     def _receive_messages(self) -> Iterator[Any]:
-        """Yield each message from the pool, ready for its job to start. Also yield each PROBE."""
+        """Yield each message from the pool, ready for its job to start. Also yield each PROBE.
+
+        An Aborted is not yielded, but passed to the app.
+        """
         for value in self._channel:
-            if type(value) is not tuple:        # only a message is a plain tuple
+            if type(value) is not tuple:        # an Aborted or a PROBE; messages are plain tuples
                 if type(value) is Aborted and self._app is not None:
                     self._app.note_aborted(*value)
                 else:
@@ -157,7 +160,8 @@ class Runner:
             message._control = control
 
             if not self._unfinished and clock() > self._last_job_ended_at + _USAGE_INTERVAL_S:
-                self._usage_baseline = _read_clocks()       # a long idle time does not count
+                # The process has been idle for long. Leave that time out of the next Usage.
+                self._usage_baseline = _read_clocks()
             self._unfinished[message.delivery] = message
             counter = self._signal_counter
             if counter is not None:
@@ -167,7 +171,7 @@ class Runner:
     def _on_stop(self, stop: Stop) -> None:
         """Pass the pool's stop request to its job. This runs in the thread that reads the Stop."""
         message = self._unfinished.get(stop.delivery)
-        if message is None:
+        if message is None:     # the job has ended already
             return
         if stop.cause is Cause.LOST:
             if not message.settled:
@@ -216,12 +220,12 @@ class Runner:
 
         name, policy = self._app.describe(message)
         name = name[:_NAME_MAX]
-        if not name.isprintable():
+        if not name.isprintable():      # the name comes from the message, and is shown in the log
             escaped_name = ascii(name)[1:-1]        # without the quotes
             name = escaped_name[:_NAME_MAX]
 
         limit_s = policy.time_limit_s or self._startup.time_limit_s
-        if policy.call_limit_s:
+        if policy.call_limit_s:     # one call's own limit can only shorten the time limit
             if limit_s:
                 limit_s = min(policy.call_limit_s, limit_s)
             else:
@@ -243,7 +247,8 @@ class Runner:
 
     def _finish(self, message: LeasedMessage, value: object, error: BaseException | None) -> None:
         """Report the end of a job, which has returned `value` or raised `error`."""
-        if self._channel.is_forked:     # the job's child ends as it would without a pool
+        if self._channel.is_forked:
+            # The job has forked, and this is the child. It must exit, and not take further jobs.
             raise error or SystemExit
         isolation.flush_output()
         control = self._unfinished.pop(message.delivery)._control
@@ -256,6 +261,7 @@ class Runner:
             self._report_failure(message, error)
             return
         if error is not None:
+            # sys.exit(0) is no failure, unless a signal handler may have called it.
             counts_signals = self._signal_counter is not None
             if is_clean_exit(error) and counts_signals and control.has_no_signal():
                 self._channel.send((EXITED, message.delivery))
@@ -284,7 +290,10 @@ class Runner:
         self._channel.send(Usage(end.cpu_s - start.cpu_s, end.wall_s - start.wall_s))
 
     def _report_failure(self, message: LeasedMessage, error: BaseException | None) -> None:
-        """Report a failed job, in a form that the pool's version understands."""
+        """Report a failed job, in a form that the pool's version understands.
+
+        If the job has exceeded its time limit, also tell the app.
+        """
         report = self._describe_failure(message, error)
         if self._app is not None and message._control.forced is Cause.TIME_LIMIT:
             task_name, _ = self._app.describe(message)
@@ -299,14 +308,18 @@ class Runner:
             self._channel.send(Finished(report.delivery, report.ending, report.trace))
 
     def _describe_failure(self, message: LeasedMessage, error: BaseException | None) -> Failed:
-        """Return the report for a failed job. `error` is None if the job returned too late."""
+        """Return the report for a failed job: its cause, its ending, and any traceback to log.
+
+        `error` is None if the job has returned, but only after its time limit.
+        """
         control = message._control
         if error is None:
             return Failed(message.delivery, control.cause, control.ending(message, error=None),
                           trace="", is_retry=False)
 
-        # The ending's reason names the line that raised. For an app, the frames of raftnet.tasks
-        # are dropped only afterwards, because `ending_after` recognises a task by them.
+        # Drop raftnet's frames, so that the reason and the traceback begin in the user's code. For
+        # an app, the frames of raftnet.tasks stay until the ending is made, because `ending_after`
+        # recognises a task by them.
         if self._app:
             _drop_frames(error, _WORKER_MODULES)
         else:
@@ -322,11 +335,12 @@ class Runner:
             # Cancelled and CancelledError are expected here, so they need no traceback.
             has_trace = "Cancelled" not in error_name
         else:
+            # No traceback for a Reject, a Retry without `from`, or a release, as for full memory.
             has_trace = has_failed(error) and ending.verb != "release"
         is_retry = False
         trace = ""
         if has_trace:
-            is_retry = is_request(error)
+            is_retry = is_request(error)        # as after `raise Retry() from error`
             trace = "".join(traceback.format_exception(error))
         return Failed(message.delivery, control.cause, ending, trace, is_retry)
 
@@ -337,7 +351,7 @@ def _is_async(function: Function, concurrency: int) -> bool:
     A plain wrapper around an async function counts as async only with concurrency. Without
     concurrency it is called outside the loop, because it may run a loop of its own.
     """
-    candidates = [function, type(function).__call__]
+    candidates = [function, type(function).__call__]        # an object may have an async __call__
     if concurrency > 1:
         candidates.append(inspect.unwrap(function))
     return any(inspect.iscoroutinefunction(candidate) for candidate in candidates)

@@ -37,9 +37,10 @@ class SignalCounter:
         return self._count
 
     def has_none_since(self, earlier_count: int) -> bool:
-        """Return whether it is certain that no signal has arrived since `count` returned this.
+        """Return whether no signal has arrived since `count()` returned `earlier_count`.
 
-        It is not certain if an event loop has taken over the wake-up descriptor.
+        Also return False if signals may have been missed, because other code, such as an event
+        loop, has replaced the wake-up descriptor.
         """
         was_counting = self._claim_wakeup_descriptor()
         return was_counting and self.count() == earlier_count
@@ -58,7 +59,7 @@ class SignalCounter:
         our_descriptor = self._writer.fileno()
         # The only way to read the wake-up descriptor is to replace it.
         previous = signal.set_wakeup_fd(our_descriptor, warn_on_full_buffer=False)
-        if previous not in (_NO_DESCRIPTOR, our_descriptor):
+        if previous not in (_NO_DESCRIPTOR, our_descriptor):        # other code's: put it back
             with contextlib.suppress(OSError, ValueError):      # the other descriptor is closed
                 signal.set_wakeup_fd(previous)
         return previous == our_descriptor
