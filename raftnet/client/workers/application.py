@@ -24,7 +24,7 @@ class Application(ABC):
     @property
     @abstractmethod
     def endpoint(self) -> Endpoint | None:
-        """The cluster that the app's code names, or None. Raises MalformedError."""
+        """The cluster that the app's code names, or None. Raises MalformedError if invalid."""
 
     def prepare(self) -> None:
         """Import the modules that declare tasks. Each worker process calls this first."""

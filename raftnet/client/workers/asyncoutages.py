@@ -25,6 +25,7 @@ class AsyncWorkerClient(AsyncClient):
         return await self._send_with_retries(super()._ask, question)
 
     async def _send_with_retries(self, send: Callable[[Any], Awaitable[Any]], request: Any) -> Any:
+        """Return `await send(request)`, and repeat it during an outage of the job's own shard."""
         while True:
             try:
                 return await send(request)

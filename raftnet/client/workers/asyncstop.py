@@ -26,11 +26,13 @@ class AsyncStop:
         self._has_exited = False
 
     def __enter__(self) -> None:
+        """Take over the job's interrupts, and deliver an exception that is already pending."""
         self._control.interrupt = self._interrupt
         if self._control.pending:
             self._interrupt(self._control)
 
     def __exit__(self, error_type: object, error: BaseException | None, trace: object) -> None:
+        """Withdraw our cancel requests, and raise SoftTimeLimit if that has cancelled the task."""
         self._has_exited = True
         self._control.interrupt = self._previous_interrupt
         for _ in self._delivered:
@@ -46,7 +48,8 @@ class AsyncStop:
             self._task.get_loop().call_soon_threadsafe(self._cancel)
 
     def _cancel(self) -> None:
-        if self._has_exited:
+        """Take the pending exception, if any, and cancel the task for it. This runs in the loop."""
+        if self._has_exited:        # the `with` block has ended since `_interrupt` scheduled this
             return
         error = self._control.take()
         if error is not None:

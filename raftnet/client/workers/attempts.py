@@ -8,7 +8,8 @@ attempt's `Cause` and the task's `Policy` into an `Ending`, whose verb settles t
     release   The job is retried without using an attempt.
     reject    The message becomes a dead letter.
 
-The queue's own delivery limit is not checked here, because the nodes enforce it.
+The queue's own delivery limit is not checked here. The nodes enforce it: a nack at that limit
+makes the message a dead letter (`_come_back` in machine/operations/deliveries.py).
 """
 
 import enum
@@ -125,7 +126,8 @@ def ending_of(cause: Cause, error: BaseException | None = None, policy: Policy =
     if ending.verb == "reject":
         return ending
 
-    # `attempts` limits every start of a job. With that option, a release becomes a nack below.
+    # A release uses no attempt. But `policy.attempts` limits every start of a job, so with that
+    # option a release continues below and becomes a nack.
     if ending.verb == "release" and policy.attempts is None:
         return ending
     if policy.attempts is not None and attempt >= policy.attempts:
@@ -154,8 +156,11 @@ def _default_ending(cause: Cause, error: BaseException | None) -> Ending:
 
 
 def _uses_a_retry(cause: Cause, error: BaseException | None, ending: Ending) -> bool:
-    """Return whether `retries` and `retry_on` apply. They cover only the task's own exceptions,
-    and neither a Retry nor the release after the nodes' memory was full."""
+    """Return whether the policy's `retries` and `retry_on` apply to this failure.
+
+    They apply to the task's own exceptions, with two exclusions: a Retry, and an error that says
+    that the nodes' memory is full, whose `ending` is a release.
+    """
     if cause not in (Cause.RAISED, Cause.SOFT_LIMIT):
         return False
     return ending.verb == "nack" and not is_request(error)
@@ -173,7 +178,8 @@ def _matches(error: BaseException | None, types: tuple[type[BaseException], ...]
 def _backoff_s(policy: Policy, attempt: int, seed: int) -> float | None:
     """Return the delay after an attempt, or None if the queue's backoff applies.
 
-    The delay doubles with each attempt. Consecutive seeds get very different jitters.
+    The delay doubles with each attempt, and a jitter adds up to 25%. `seed` determines the jitter,
+    and consecutive seeds get very different jitters.
     """
     if policy.backoff_s is None:
         return None

@@ -60,7 +60,7 @@ _WATCH_INTERVAL_S = 0.05
 
 
 class Program(NamedTuple):
-    """The parts of the pool's program that a worker process takes over."""
+    """The pool's command line, and how a worker process imports the pool's main module."""
 
     argv: list[str]
     preparation: dict[str, Any]     # for multiprocessing.spawn.prepare: the main module and more
@@ -83,7 +83,7 @@ class Startup(NamedTuple):
 
     @property
     def version(self) -> int:
-        """The version of the channel that the pool speaks."""
+        """The pool's version of the channel. Versions 1 and 2 are told apart by `log_levels`."""
         if self.sent_version:
             return self.sent_version
         if self.log_levels is None:
@@ -194,13 +194,13 @@ class Blocker(NamedTuple):
 
 
 def fields_of(message: LeasedMessage) -> tuple[Any, ...]:
-    """Return the plain tuple that stands for a message."""
+    """Return a message as the plain tuple that the pool sends to a worker."""
     return (message.id, message.data, message.delivery, message.deliveries, message.sent,
             message.lease_s, message.queue, message.group, message._keep_ms)
 
 
 def message_of(fields: tuple[Any, ...]) -> LeasedMessage:
-    """Return the message that `fields_of` was called with."""
+    """Rebuild a message from the tuple that `fields_of` has returned."""
     # The first five fields are the constructor's arguments, and the others are attributes.
     message = LeasedMessage(*fields[:5])
     message.lease_s, message.queue, message.group, message._keep_ms = fields[5:]
@@ -208,7 +208,7 @@ def message_of(fields: tuple[Any, ...]) -> LeasedMessage:
 
 
 def encode(value: object) -> bytes:
-    """Return the bytes that carry a value."""
+    """Return a value's pickle, preceded by its length."""
     data = pickle.dumps(value)
     return _LENGTH.pack(len(data)) + data
 
@@ -266,7 +266,10 @@ class Channel:
         return next(iter(self))
 
     def watch(self) -> None:
-        """Look for a Stop while the iterating thread is busy. Run this in a thread of its own."""
+        """Keep reading the socket, so that a Stop arrives while the iterating thread runs a job.
+
+        Run this in a thread of its own. It returns when the socket is closed.
+        """
         with contextlib.suppress(OSError, ValueError):      # the socket is closed
             while True:
                 sleep(_WATCH_INTERVAL_S)
@@ -281,7 +284,10 @@ class Channel:
         return bool(readable)
 
     def _read(self) -> bool:
-        """Read once from the socket, and dispatch the complete values. Return False at its end."""
+        """Read once from the socket, and return False if it is closed.
+
+        Each Stop goes to `on_stop` at once. The other complete values are kept for `__iter__`.
+        """
         try:
             data = self._socket.recv(_READ_BYTES)
         except OSError:

@@ -27,7 +27,7 @@ class Result(NamedTuple):
 
 def main(pipe: Connection, packed: str | bytes, servers: list[str],
          timeout_s: float | None) -> None:
-    """Send one Result for loading the function, then one for each message."""
+    """Load the function and call it for each message from `pipe`. Send a Result after each step."""
     isolation.isolate(isolation.leave_parent())
     function = unpack(packed)
     pipe.send(Result(reason=None))

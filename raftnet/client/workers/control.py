@@ -17,7 +17,7 @@ class Control:
 
     # Every job gets a Control, so the defaults are class attributes, which cost nothing to set up.
     policy = DEFAULT_POLICY
-    # Where the job's exception came from. A task's Run sets this.
+    # The Cause if the job raises an exception, such as RAISED. A task's Run sets this.
     exception_cause = Cause.UNABLE
     # Whether a cancel or a soft limit has raised its exception in a plain job.
     was_interrupted = False
@@ -31,7 +31,7 @@ class Control:
     # The number of attempts before the workflow's last stored step. They count for neither retries
     # nor backoff.
     forgiven = 0
-    # The queue's backoff, computed without the forgiven attempts.
+    # The queue's backoff, computed without the forgiven attempts. None lets the nodes compute it.
     queue_backoff_s: float | None = None
     # How to settle the message if this worker could not start the job.
     ending_without_start: Ending | None = None
@@ -52,7 +52,10 @@ class Control:
 
     @property
     def forced(self) -> Cause | None:
-        """The cause that decides the ending whichever exception the job raises, or None."""
+        """CANCELLED or TIME_LIMIT if the job was told to stop for that cause, otherwise None.
+
+        Such a cause decides how the attempt ends, whichever exception the job raises.
+        """
         if Cause.CANCELLED in self.causes:
             return Cause.CANCELLED
         if Cause.TIME_LIMIT in self.causes:
@@ -66,10 +69,13 @@ class Control:
 
     @property
     def is_undisturbed(self) -> bool:
-        """Whether a sys.exit(0) in this thread is certainly the job's own choice."""
+        """Whether the job has had no stop request, and no signal that may have interrupted it.
+
+        Only then is a sys.exit(0) in the calling thread certainly the job's own choice.
+        """
         if self.causes:
             return False
-        if self.has_no_signal is None:
+        if self.has_no_signal is None:      # nobody counts signals, as in `app.testing()`
             return True
         if threading.current_thread() is not threading.main_thread():
             return True     # signal handlers run only in the main thread
@@ -109,7 +115,7 @@ class Control:
             return self.ending_without_start
         ending = ending_of(self.cause, error, self.policy, attempt=message.deliveries,
                            seed=message.delivery, forgiven=self.forgiven)
-        if ending.verb == "nack" and ending.delay_s is None:
+        if ending.verb == "nack" and ending.delay_s is None:        # the queue's backoff applies
             return ending._replace(delay_s=self.queue_backoff_s)
         return ending
 

@@ -24,7 +24,7 @@ _NOTICE_PRIORITY = 7                # the highest
 
 
 def settle_now(message: LeasedMessage, ending: Ending) -> Outcome:
-    """Run `settle` with the message's own blocking client, and log its warning."""
+    """Nack or reject a message as `settle` does, with its blocking client, and log any warning."""
     client = message.client
     outcome, warning = client._perform(settle(client._caller, message, ending))
     if warning:
@@ -44,10 +44,10 @@ def settle(caller: CallerState, message: LeasedMessage,
         try:
             outcome = yield from _settle_with_notice(caller, message, ending)
             return outcome, ""
-        except (RefusedError, MalformedError) as error:
+        except (RefusedError, MalformedError) as error:     # settle it below, without a notice
             why_no_notice = str(error)
     else:
-        # Used only if the message becomes a dead letter after all.
+        # Used only if the prediction was wrong, and the message becomes a dead letter after all.
         why_no_notice = "the queue's settings have changed"
 
     if ending.verb == "reject":
@@ -84,7 +84,10 @@ def _settle_with_notice(caller: CallerState, message: LeasedMessage,
 
 
 def _encode_notice(message: LeasedMessage, reason: str) -> bytes:
-    """Return the notice's JSON. Its field "job" is the failed job's JSON, copied as text."""
+    """Return the notice's JSON, into which the failed job's JSON is copied without parsing it:
+
+        {"task": "raftnet.on_failure", "args": [ID, ATTEMPT, REASON], "job": THE_JOBS_JSON}
+    """
     call = json.dumps({"task": NOTICE, "args": [message.id, message.deliveries, reason]})
     job = message.data.decode(json.detect_encoding(message.data), "surrogatepass")
     unclosed_call = call.removesuffix("}")

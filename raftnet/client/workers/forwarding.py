@@ -29,7 +29,7 @@ def levels() -> dict[str, int]:
     loggers = {"": logging.root, **logging.root.manager.loggerDict}
     levels_by_name = {}
     for name, logger in loggers.items():
-        if not isinstance(logger, logging.Logger):      # a placeholder
+        if not isinstance(logger, logging.Logger):      # a PlaceHolder, as for "a" of "a.b"
             continue
         if logger.level or name == "":
             levels_by_name[name] = logger.level
@@ -70,11 +70,14 @@ def adopt_levels(pool_levels: dict[str, int]) -> None:
 
 
 def forward(channel: Channel, root_level: int) -> None:
-    """Begin to forward the records of this process. A job's forked child logs as usual."""
+    """From now on, send log records, warnings and uncaught exceptions of threads to the pool.
+
+    This also sets the root logger's level. A job's forked child logs as usual.
+    """
     original_call_handlers = logging.Logger.callHandlers
     original_basic_config = logging.basicConfig
 
-    def forwarding_call(self: logging.Logger, record: logging.LogRecord) -> None:
+    def call_handlers_and_forward(self: logging.Logger, record: logging.LogRecord) -> None:
         """Pass the record to the worker's own handlers, to the pool, or to both."""
         if self.parent:
             loggers = list(chain(self.name))
@@ -95,15 +98,19 @@ def forward(channel: Channel, root_level: int) -> None:
             if not handlers:
                 original_call_handlers(self, record)
 
-    def explicit_config(**options: Any) -> None:
-        """Ignore the call that `logging.info` and its relatives make if there is no handler."""
+    def basic_config_unless_implicit(**options: Any) -> None:
+        """Call `basicConfig`, unless the logging module itself is the caller.
+
+        `logging.info` and its relatives call it if the root logger has no handler. That would add a
+        handler for stderr, and so end the forwarding.
+        """
         is_called_by_logging = sys._getframe(1).f_globals is vars(logging)
         if not is_called_by_logging or channel.is_forked:
             original_basic_config(**options)
 
     logging.root.setLevel(root_level)
-    logging.Logger.callHandlers = forwarding_call       # type: ignore[method-assign]
-    logging.basicConfig = explicit_config
+    logging.Logger.callHandlers = call_handlers_and_forward        # type: ignore[method-assign]
+    logging.basicConfig = basic_config_unless_implicit
     warnings.showwarning = _log_warning
     threading.excepthook = _log_thread_error
 
@@ -146,14 +153,14 @@ def _plain(value: object) -> object:
 
 def _log_warning(message: Warning | str, category: type[Warning], filename: str, lineno: int,
                  file: object = None, line: str | None = None) -> None:
-    """Replaces `warnings.showwarning`."""
+    """Log a warning instead of printing it. This replaces `warnings.showwarning`."""
     logger = logging.getLogger("py.warnings")
     logger.warning("%s: %s (%s:%s)", category.__name__, message, filename, lineno)
 
 
 def _log_thread_error(failure: threading.ExceptHookArgs) -> None:
-    """Replaces `threading.excepthook`."""
-    if failure.exc_type is SystemExit:
+    """Log the uncaught exception of a thread. This replaces `threading.excepthook`."""
+    if failure.exc_type is SystemExit:      # the default hook ignores it too
         return
     logger = logging.getLogger("threading")
     thread_name = getattr(failure.thread, "name", "unknown")

@@ -49,7 +49,10 @@ class _UnguardedError(RaftnetError):
 
 
 def describe_program() -> Program:
-    """Return what a worker process needs to import the main program, as multiprocessing does."""
+    """Return what a worker process needs to import the main program, as multiprocessing does.
+
+    Raises _UnguardedError in a worker process whose import of the main program starts a pool.
+    """
     if _is_importing_main:
         raise _UnguardedError(f"a worker process called work() itself: {_GUARD_ADVICE}")
     main_module = sys.modules["__main__"]
@@ -57,9 +60,9 @@ def describe_program() -> Program:
 
     spec = getattr(main_module, "__spec__", None)
     module_name = getattr(spec, "name", None)
-    if module_name:
+    if module_name:     # started as `python -m NAME`
         preparation["init_main_from_name"] = module_name
-    else:
+    else:               # a script, or a program without a file, such as the Python prompt
         path = getattr(main_module, "__file__", None)
         if path and os.path.isfile(path):
             preparation["init_main_from_path"] = os.path.abspath(path)
@@ -73,7 +76,7 @@ def describe_program() -> Program:
 
 
 def pack(function: Function | str) -> str | bytes:
-    """Check the function and return the form in which it is sent."""
+    """Check the function, and return its pickle. A `module:function` text is returned as it is."""
     if isinstance(function, str):
         _check_function_name(function)
         return function
@@ -109,7 +112,7 @@ def is_in_main(packed: str | bytes) -> bool:
 
 
 def import_main(program: Program, advice: str, needed: list[str | bytes | None]) -> None:
-    """Import the main program under another name than `__main__`.
+    """Import the main program as `__mp_main__`, so that its guarded startup code does not run.
 
     A file __main__.py often lacks the guard `if __name__ == "__main__":`, so such a file is
     imported only if it defines one of the packed functions in `needed`.
@@ -132,16 +135,19 @@ def import_main(program: Program, advice: str, needed: list[str | bytes | None])
 
 
 def _names_main_module(packed: str | bytes) -> bool:
-    """Like `is_in_main`, but a pickle must name exactly `__main__`, and not `package.__main__`."""
+    """Return whether a packed function names the module `__main__`.
+
+    Unlike in `is_in_main`, a pickle's mention of `package.__main__` does not count.
+    """
     if isinstance(packed, str):
         return is_in_main(packed)
     return _PICKLED_MAIN in packed
 
 
 def _import_package_main(name: str) -> None:
-    """Import the __main__.py of a package, folder or zip file, which multiprocessing leaves out."""
+    """Import the __main__.py of a package, folder or zip file, which `spawn.prepare` skips."""
     spec: Any
-    if "." in name:
+    if "." in name:     # "package.__main__"; for a folder or zip file, it is only "__main__"
         spec = importlib.util.find_spec(name)
     else:
         spec = importlib.machinery.PathFinder.find_spec(name)
@@ -158,10 +164,10 @@ def check_signature(function: Function) -> None:
     A decorator may supply arguments, so only the signature of the outermost wrapper counts. Nothing
     is checked if that signature may be a copy of the wrapped function's.
     """
-    if hasattr(function, "__signature__"):
+    if hasattr(function, "__signature__"):      # a decorator may have copied it
         return
     if hasattr(function, "__wrapped__") and type(function) is not FunctionType:
-        return
+        return      # a wrapper object, which may report the wrapped function's signature
     try:
         signature = inspect.signature(function, follow_wrapped=False)
     except (TypeError, ValueError):     # a built-in function has no signature
@@ -188,7 +194,7 @@ def call_setup(packed: str | bytes) -> None:
 
 
 def prepare(app: Application) -> None:
-    """Let an app import its tasks."""
+    """Let an app import its tasks, and turn any exception into a MalformedError."""
     try:
         app.prepare()
     except BaseException as error:
@@ -217,7 +223,7 @@ def unpack(packed: str | bytes, advice: str = "") -> Function:
 
 
 def _find_by_name(text: str, advice: str) -> Function:
-    """Return the function that `module:function` names. The function's part may contain dots."""
+    """Import and return the function that a text like `tasks:send` or `shop:Mailer.send` names."""
     module_name, _, function_path = text.partition(":")
     current_folder = os.getcwd()
     if current_folder not in sys.path:
@@ -247,17 +253,19 @@ def _list_alternatives(module: ModuleType, module_name: str) -> str:
 
 
 def _import_module(name: str, advice: str) -> ModuleType:
+    """Import a module. The error says whether the module is missing, or has raised an exception."""
     try:
         return importlib.import_module(name)
     except BaseException as error:
         if isinstance(error, ModuleNotFoundError) and error.name is not None:
-            # The missing module may instead be one that the user's module imports.
+            # For "shop.tasks", this is true if "shop.tasks" or "shop" is missing. It is false if
+            # the missing module is one that shop.tasks imports.
             is_module_or_its_package = f"{name}.".startswith(f"{error.name}.")
             if is_module_or_its_package:
                 raise MalformedError(f"cannot find the module {error.name} in {os.getcwd()} or on "
                                      "Python's module search path") from error
         if isinstance(error, (SyntaxError, ImportError)):
-            advice = ""
+            advice = ""     # the advice is to add a setup function, which is no fix for these
         raise MalformedError(f"the module {name} cannot be imported: "
                              f"{_describe_error(error)}{advice}") from error
 
@@ -274,7 +282,10 @@ def _describe_error(error: BaseException) -> str:
 
 
 def _check_can_be_served(function: object, name: str = "") -> None:
-    """Refuse a single task, an object that is not callable, and a generator function."""
+    """Refuse a single task, an object that is not callable, and a generator function.
+
+    A task is recognised by its attribute `app`. `name` is the user's name for it, for the error.
+    """
     app = None
     with contextlib.suppress(Exception):        # a proxy may raise anything
         app = getattr(function, "app", None)

@@ -28,8 +28,9 @@ def loop_of_imports() -> asyncio.AbstractEventLoop:
 async def in_thread(function: Callable[..., Any], *args: Any) -> Any:
     """Run a plain job in a thread of the loop's default executor, and return its value.
 
-    `asyncio.to_thread` would replace some exceptions, and hang on StopIteration. So the thread
-    returns the job's exception as a value, and the exception is raised here.
+    `asyncio.to_thread` would replace some exceptions, such as a concurrent.futures.CancelledError,
+    and hang on StopIteration. So the thread returns the job's exception as a value, and the
+    exception is raised here.
     """
     def call() -> tuple[Any, BaseException | None]:
         try:

@@ -67,9 +67,10 @@ class Retries:
         self._rule = RetryRule(self._routes, warn)
 
     def make_resumable(self, request: Command[Any]) -> Command[Any]:
-        """Return a copy of the command that continues in its session if its outcome is unknown.
+        """Return a copy of the command that is resumed if it times out during an outage.
 
-        A command that has its own rule for resuming keeps that rule.
+        To *resume* is to keep asking for the command's outcome in the same session, so that it is
+        not executed twice. A command that has its own rule for resuming keeps that rule.
         """
         def resumes(error: NoAnswerError, shard: Nodes) -> bool:
             if not self._must_outlast_outage(request):
@@ -82,8 +83,10 @@ class Retries:
                      error: NoAnswerError | RefusedError) -> bool:
         """Return whether to send the request again, and if so, log the error."""
         if isinstance(error, NoAnswerError):
-            is_outage = error.known     # if the outcome is unknown, it may have been executed
+            # `known` means that the request was not executed, so it is safe to send it again.
+            is_outage = error.known
         else:
+            # Full memory is no outage. If the job fails with that error, its message is released.
             is_outage = may_heal(error) and error.code != ErrorCode.FULL
         if is_outage and self._must_outlast_outage(request):
             self._rule.pause_after(error, last_pause_s=0.0)     # only called to log the error
@@ -91,20 +94,24 @@ class Retries:
         return False
 
     def _must_outlast_outage(self, request: Command[Any] | Question[Any]) -> bool:
-        """Return whether a job that has not given up sends this request to its own shard."""
+        """Return whether to keep trying a request for as long as an outage lasts.
+
+        That is so if a job sends the request to its own shard only, and has not given up.
+        """
         sender = _sender.get()
         if sender is None or sender.gives_up(sender.message):
             return False
         if request.wait_s:                  # the request has its own time limit
             return False
-        if request.nodes is not None:       # the request is one part of a routed request
+        if request.nodes is not None:       # calls/routing.py has already chosen the shard
             return False
 
+        # The subjects are the queues and keys that the request names.
         if isinstance(request, Command):
             subjects = subjects_of(request.command[OPERATION_AT:])
         elif request.kind == Kind.READ and request.address is None:
             subjects = subjects_of(request.body[READ_AT:])
-        else:
+        else:       # a read from one particular node, or another question, such as STATUS
             return False
         own_shard = self._routes.owner_of(slot_of(queue_name(sender.message.queue)))
         target_shards = {self._routes.owner_of(slot_of(subject)) for subject in subjects}
@@ -125,6 +132,7 @@ class WorkerClient(Client):
         return self._send_with_retries(super()._ask, question)
 
     def _send_with_retries(self, send: Callable[..., Any], request: Any, *args: Any) -> Any:
+        """Return `send(request, *args)`, and repeat it during an outage of the job's own shard."""
         while True:
             try:
                 return send(request, *args)

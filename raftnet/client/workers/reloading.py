@@ -28,8 +28,8 @@ _RAFTNET_PACKAGE = Path(__file__).parents[2]
 def report_imports(channel: Channel) -> None:
     """From now on, report the user's modules that this process imports to the pool.
 
-    These modules are also compiled from their source. A .pyc file records only whole seconds, so it
-    may be stale after two quick edits.
+    These modules are also always compiled from their source. A .pyc file records its source's time
+    in whole seconds, so after two quick edits Python could load the older code from it.
     """
     original_get_code = SourceFileLoader.get_code
 

@@ -34,7 +34,10 @@ class Report(NamedTuple):
 
 
 def write(reports: list[Report]) -> None:
-    """Store reports that all belong to one queue. Raises RaftnetError."""
+    """Store reports that all belong to one queue. Raises RaftnetError.
+
+    A final report expires with the job's result. If no result is kept, its key is deleted instead.
+    """
     client = reports[0].message.client
     keys = [JobKeys(report.message.queue, report.message.id).progress for report in reports]
     stored_items = client.execute([{"get": key} for key in keys])
@@ -42,9 +45,10 @@ def write(reports: list[Report]) -> None:
     operations: list[dict[str, Any]] = []
     for report, key, stored in zip(reports, keys, stored_items, strict=True):
         message = report.message
-        with contextlib.suppress(RaftnetError, LookupError, TypeError):     # not a valid report
+        # A stored value that is not a valid report is overwritten.
+        with contextlib.suppress(RaftnetError, LookupError, TypeError):
             if stored and stored.json()["delivery"] > message.delivery:
-                continue
+                continue        # a later attempt has already reported
         if report.is_final:
             ttl_s = (message._keep_ms or 0) / 1000
         else:
@@ -66,6 +70,7 @@ class Reporter:
         self._reset()
 
     def _reset(self) -> None:
+        """Start without any reports or threads, at creation and again in a forked child."""
         self._lock = threading.Lock()
         # The newest unwritten reports, by queue and message id. A queue has an entry for as long
         # as its thread runs.
@@ -90,7 +95,7 @@ class Reporter:
                 reports = list(self._unwritten.pop(queue, {}).values())
                 if not reports:
                     return
-                self._unwritten[queue] = {}
+                self._unwritten[queue] = {}     # tells `add` that this thread still runs
             try:
                 for start in range(0, len(reports), _BATCH_SIZE):
                     write(reports[start:start + _BATCH_SIZE])

@@ -23,6 +23,7 @@ def session_members(session: int) -> set[int]:
 
 
 def _is_zombie(process_folder: Path) -> bool:
+    """Return whether the process of a folder /proc/PID has ended, but has not been reaped yet."""
     # The file reads "PID (NAME) STATE ...", and the name may itself contain parentheses.
     stat = (process_folder / "stat").read_bytes()
     _, _, after_name = stat.rpartition(b") ")

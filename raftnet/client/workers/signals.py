@@ -22,7 +22,8 @@ class Signals:
         self._previous_handlers: dict[int, Any] = {}        # by signal number
 
     def __enter__(self) -> Self:
-        # Compare the names, because eventlet has a second object for the main thread.
+        # Only the main thread can set handlers. Compare the threads' names, because eventlet has a
+        # second object for the main thread.
         if threading.current_thread().name != threading.main_thread().name:
             return self
         for number in NUMBERS:

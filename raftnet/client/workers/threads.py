@@ -33,10 +33,10 @@ class Executor(ThreadPoolExecutor):
             return future
         if future.cancel():
             raise RuntimeError("the worker cannot start any thread: raise its limits")
-        return future
+        return future       # too late to cancel: another caller has just started a thread
 
     def _adjust_thread_count(self) -> None:
-        """Start a thread if one is needed, and warn once if that fails."""
+        """Start a thread if one is needed, and warn once if that fails. The base class calls it."""
         try:
             super()._adjust_thread_count()
         except RuntimeError:
