@@ -1,11 +1,13 @@
 """The stored form of steps: its entries, its size, and its parts."""
 
+import contextlib
 import itertools
 from unittest import mock
 
+from raftnet.client import StateRefusedError
 from raftnet.client.calls.workflows import remove_leftovers
 from raftnet.tasks import Reject, TaskError, gather, receive, sleep, step
-from raftnet.tasks.workflows import parts
+from raftnet.tasks.workflows import checkpoints, parts
 from tests.tasks.test_checkpoints import FaultCase
 
 
@@ -93,6 +95,23 @@ class StoredFormTest(FaultCase):
         with self.assertRaisesRegex(TaskError, "a part has expired or was deleted"):
             self.cluster.run(5)
         self.assertEqual(self.seen, [0, 1, 2])
+
+    def test_a_worker_that_stalls_before_the_parts_repeats_no_step(self):
+        job = self.start(lambda: [self.pages(3, 400_000), sleep("nap", 5)])
+        self.cluster.run()
+        read_steps = checkpoints.read_steps
+
+        def let_another_worker_finish(*arguments):
+            with mock.patch.object(checkpoints, "read_steps", read_steps):
+                self.expire_leases()
+                (message,) = self.client.queue("shop").lease(60)
+                self.app(message)
+            return read_steps(*arguments)
+
+        with (mock.patch.object(checkpoints, "read_steps", let_another_worker_finish),
+              contextlib.suppress(StateRefusedError)):
+            self.cluster.run(5)
+        self.assertEqual((job.result(), self.seen), ([600_000, None], [0, 1, 2]))
 
     def test_an_early_return_also_removes_the_results_of_children(self):
         job = self.start(lambda: self.seen or gather("all", [self.note.bind("done")]))

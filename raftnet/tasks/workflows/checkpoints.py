@@ -136,7 +136,9 @@ class Checkpoints:
 
         try:
             stored = perform(self.message.client, lambda _: read_steps(self.keys, head_item))
-            if stored.head.parts:       # they were read without the condition `leased`
+            # Parts are read without the condition `leased`. Another worker may have taken over
+            # meanwhile, and may even have finished the job and deleted its steps.
+            if head_item is not None and Head.decode(head_item.value).parts:
                 self._check_lease()
             entries = stored.entries()
         except ValueError as error:
