@@ -6,8 +6,10 @@ import unittest
 from unittest import mock
 
 from raftnet.client import LeasedMessage
+from raftnet.client.values.endings import Ending, checked_ending
 from raftnet.client.values.poolfigures import UNKNOWN, decode
 from raftnet.client.workers.attempts import Cause
+from raftnet.client.workers.control import Control
 from raftnet.client.workers.core.core import PoolCore
 from raftnet.client.workers.core.jobs import READY, Job, Settings, Worker
 from raftnet.client.workers.pool.tally import outcome_of
@@ -112,6 +114,21 @@ class CoreAlone(unittest.TestCase):
         self.core.shut_down(kill_at=8.0)
         self.core.exited(self.worker, RuntimeError("crash"), now=1.0)
         self.assertEqual(self.ended_as(), (Cause.CRASHED, "failed"))
+
+    def test_a_job_that_rejects_itself_with_a_long_reason_keeps_its_cause(self):
+        ending = Ending("reject", 0.0, "任" * 200)
+        self.core.settled_itself(self.job, checked_ending(*ending), Outcome.DEAD_LETTERED)
+        self.core.finished(self.worker, self.job, 1.0, ending, cause=Cause.UNKNOWN_TASK)
+        self.assertIs(self.job.cause, Cause.UNKNOWN_TASK)
+
+    def test_a_time_limit_before_the_start_does_not_become_the_cause(self):
+        control = Control()
+        control.stop(Cause.TIME_LIMIT)
+        control.exception_cause = Cause.NOT_STARTED
+        control.ending_without_start = Ending("release")
+        self.core.finished(self.worker, self.job, 1.0, control.ending(self.job.message, None),
+                           cause=control.cause)
+        self.assertEqual(self.ended_as(), (Cause.NOT_STARTED, "waiting"))
 
 
 if __name__ == "__main__":

@@ -65,6 +65,8 @@ class Control:
     @property
     def cause(self) -> Cause:
         """Why the attempt has ended, if the job has failed or was stopped."""
+        if self.ending_without_start is not None and self.forced is not Cause.CANCELLED:
+            return self.exception_cause     # a job that never started has exceeded no time limit
         return self.forced or self.exception_cause
 
     @property

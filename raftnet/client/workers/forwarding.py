@@ -3,8 +3,8 @@
 - The worker's logging configuration stays the user's. A handler of ours on the root logger would
   disable `basicConfig`, and any setup that checks `hasHandlers`. So `Logger.callHandlers` is
   wrapped instead.
-- A record is forwarded if the worker has no handler for it, or if its handlers only write to files.
-  With any other handler, the record is not forwarded, because it could be shown twice.
+- A record is forwarded if the worker has no handler for it, or if it reaches the root logger and
+  its handlers only write to files. With any other handler, it could be shown twice.
 - Only plain values are sent, because the pool must run none of the user's code.
 """
 

@@ -1,8 +1,8 @@
 """Passes the function of a worker pool to the worker processes.
 
 The pool *packs* the function, and each worker *unpacks* it. A packed function is either the text
-`module:function` or a pickle. Both only name the function, so it must be in a module that the
-workers can import. The *main program* is the module `__main__` of the pool's process.
+`module:function` or a pickle. Neither contains the function's code, so that must be in a module
+that the workers can import. The *main program* is the module `__main__` of the pool's process.
 
 Every error is a MalformedError that says what to do. The parameter `advice` is a text that is
 appended to the error if an import of the user's code raises an exception.

@@ -15,7 +15,7 @@ import itertools
 import math
 
 from raftnet.client.calls.consuming import EXTENDS
-from raftnet.client.values.endings import ACK, Ending
+from raftnet.client.values.endings import ACK, Ending, checked_ending
 from raftnet.client.values.results import JobResult
 from raftnet.client.workers.attempts import Cause, ending_of
 from raftnet.client.workers.core.actions import (
@@ -332,9 +332,11 @@ class PoolCore:
             job.cause = cause
             job.ending = ending
             job.result = result
-        elif job.cause is None and job.ending == ending:
-            # The job has settled its message with this same ending, so `cause` explains it.
-            job.cause = cause
+        elif job.cause is None and cause is not Cause.RETURNED:
+            ending_as_sent = checked_ending(*ending)        # sending shortens a long reason
+            if job.ending == ending_as_sent:
+                # The job has settled its message with this same ending, so `cause` explains it.
+                job.cause = cause
         self._batching.add(job, now)
 
     # --- events from the cluster
