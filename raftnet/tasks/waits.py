@@ -7,7 +7,7 @@ A wait's `key` is the name of its stored entry, such as "sleep a day".
 
 import contextlib
 import math
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime
 from typing import Any, Literal, TypeVar, overload
 
@@ -168,22 +168,16 @@ async def agather(name: str, calls: Iterable[Call[Any]], errors: bool = False, *
 
 def _check_gather(run: Run, key: str, calls: list[Call[Any]], accepts_errors: bool,
                   timeout: Timeout) -> list[Any] | Pending:
-    """Return the children's results in the order of `calls`, or Pending."""
+    """Start the children unless an earlier run has. Return their results if all have ended, or else
+    Pending. Raises ChildError, TimedOut or TaskError."""
+    ancestor_groups = run.body.get("groups")        # set if this job is itself a child
     entry = children.gather(run.store, key, calls, accepts_errors, _deadline(timeout, run),
-                            inherited_groups=run.body.get("groups"))
+                            ancestor_groups)
     if isinstance(entry, Pending):
         return entry
 
-    task_names = expanded(entry["tasks"])
-    positions = None
-    if "calls" in entry:        # a worker of 0.1.0 stores no digests of the calls
-        positions = matching.result_positions(key, entry["calls"], calls)
-        if positions is None:
-            warn(f"job {run.message.id}: the calls of {key!r:.100} have changed since they were "
-                 "enqueued, and it returns the results of the earlier calls: get the items from a "
-                 "step")
-    if not positions:           # the calls cannot be matched, so use the stored order
-        positions = range(len(task_names))
+    task_names = expanded(entry["tasks"])       # stored as pairs of a name and a count
+    positions = _match_calls(run, key, entry, calls) or range(len(task_names))
 
     # A task's signature restores the type of its result.
     signatures: dict[str, Signature | None] = {
@@ -195,6 +189,20 @@ def _check_gather(run: Run, key: str, calls: list[Call[Any]], accepts_errors: bo
         task_name = task_names[position]
         results.append(_child_result(entry, position, task_name, signatures.get(task_name)))
     return results
+
+
+def _match_calls(run: Run, key: str, entry: children.Entry,
+                 calls: list[Call[Any]]) -> Sequence[int] | None:
+    """Return the position of each call's result among the stored results. None means that the calls
+    cannot be matched, so the results keep their stored order."""
+    stored_digests = entry.get("calls")
+    if stored_digests is None:      # a worker of 0.1.0 stores none
+        return None
+    positions = matching.result_positions(key, stored_digests, calls)
+    if positions is None:
+        warn(f"job {run.message.id}: the calls of {key!r:.100} have changed since they were "
+             "enqueued, and it returns the results of the earlier calls: get the items from a step")
+    return positions
 
 
 def _child_result(entry: children.Entry, position: int, task_name: str,

@@ -166,7 +166,7 @@ def _causes(error: BaseException) -> Iterator[BaseException]:
 def _reason_with_place(error: BaseException, start: str = "") -> str:
     """Name the line that raised. If it is in another file than the job, also name the job's. The
     frames of raftnet are left out if raftnet.tasks has called the job."""
-    import traceback  # slow to load; only workers get here, and worker.py has loaded it
+    import traceback  # slow to load; only workers get here, and runner.py has loaded it
     found = [(f"{frame.f_globals.get('__name__')}.", frame.f_code.co_filename, line)
              for frame, line in traceback.walk_tb(error.__traceback__)]
     is_task = any(module.startswith("raftnet.tasks.") for module, _, _ in found[:1])

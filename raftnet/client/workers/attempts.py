@@ -6,7 +6,7 @@ attempt's `Cause` and the task's `Policy` into an `Ending`, whose verb settles t
     ack       The job is done.
     nack      The job is retried, and has used an attempt.
     release   The job is retried without using an attempt.
-    reject    The message becomes a dead letter.
+    reject    The message becomes a dead letter, or is retried if its queue keeps no dead letters.
 
 The queue's own delivery limit is not checked here. The nodes enforce it: a nack at that limit
 makes the message a dead letter (`_come_back` in machine/operations/deliveries.py).

@@ -51,7 +51,7 @@ class Control:
         return any(cause is not Cause.SHUTDOWN for cause in self.causes)
 
     @property
-    def forced(self) -> Cause | None:
+    def forced_cause(self) -> Cause | None:
         """CANCELLED or TIME_LIMIT if the job was told to stop for that cause, otherwise None.
 
         Such a cause decides how the attempt ends, whichever exception the job raises.
@@ -65,9 +65,9 @@ class Control:
     @property
     def cause(self) -> Cause:
         """Why the attempt has ended, if the job has failed or was stopped."""
-        if self.ending_without_start is not None and self.forced is not Cause.CANCELLED:
+        if self.ending_without_start is not None and self.forced_cause is not Cause.CANCELLED:
             return self.exception_cause     # a job that never started has exceeded no time limit
-        return self.forced or self.exception_cause
+        return self.forced_cause or self.exception_cause
 
     @property
     def is_undisturbed(self) -> bool:
@@ -113,7 +113,7 @@ class Control:
 
     def ending(self, message: LeasedMessage, error: BaseException | None) -> Ending:
         """Return how to settle the message of a job that has failed or was stopped."""
-        if self.ending_without_start is not None and self.forced is not Cause.CANCELLED:
+        if self.ending_without_start is not None and self.forced_cause is not Cause.CANCELLED:
             return self.ending_without_start
         ending = ending_of(self.cause, error, self.policy, attempt=message.deliveries,
                            seed=message.delivery, forgiven=self.forgiven)

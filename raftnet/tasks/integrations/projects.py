@@ -51,7 +51,8 @@ def check_module(path: str, modules: Sequence[str], alias: str) -> None:
 
 
 def _is_allowed(path: str, modules: Sequence[str]) -> bool:
-    """Return whether the path is well-formed, and is listed or in a module that is loaded."""
+    """Return whether the path is well-formed, and is listed or in a module that is loaded. This may
+    import the project's ROOT_URLCONF."""
     module_name = path.rpartition(".")[0]
     for part in path.split("."):
         if not part.isidentifier() or part == "__main__":

@@ -93,7 +93,7 @@ class _FailureRun(Run):
         """Acknowledge the notice, so that a function that has raised is not called again.
 
         After a cancel or a time limit, or if the nodes' memory is full, the pool settles it."""
-        if self.control.forced or self.message.settled:
+        if self.control.forced_cause or self.message.settled:
             return
         if self.control.ending(self.message, error).verb == "release":  # memory is full
             return

@@ -1,9 +1,9 @@
-"""The two cases in which attempts are not counted in the usual way.
+"""Cases in which attempts are not counted in the usual way.
 
 The nodes count every failed delivery, and client/workers/attempts.py decides from that count
 whether a job is retried. But a job that a worker cannot start must use no attempt, and a workflow's
-count starts again with each stored step. In these cases, the worker applies the queue's retry
-settings itself.
+count starts again with each stored step and omits the attempts that a shutdown has ended. In these
+cases, the worker applies the queue's retry settings itself.
 """
 
 import contextlib
@@ -18,6 +18,7 @@ from raftnet.tasks.workflows.checkpoints import DAY_S, FORGIVEN, Checkpoints, Le
 from raftnet.wire.reservedkeys import JobKeys
 
 _DOUBLINGS_MAX = 63
+_UNCOUNTED_DELAY_S = FULL_DELAY_S       # as short as the delay when the nodes' memory is full
 _UNKNOWN_TASK_MARK = "raftnet_unknown_task"
 
 
@@ -42,15 +43,16 @@ def is_unknown_task(error: BaseException) -> bool:
 def ending_without_start(message: LeasedMessage, error: BaseException) -> Ending | None:
     """Return how to settle a job that this worker cannot start, but another one may. It is released
     with the queue's backoff, up to the delivery limit. None means that the usual rules apply."""
-    usual_ending = ending_after(error, with_place=True)
+    usual_ending = ending_after(error, with_place=True)     # its reason names the file and line
     if usual_ending.verb != "nack":     # a Reject, or the release after the nodes' memory was full
         return None
     try:
         return _count_unstarted(message, usual_ending.reason)
     except RaftnetError as request_error:
         if may_heal(request_error):     # an outage, for example: release it without counting
-            return Ending("release", FULL_DELAY_S, usual_ending.reason)
-        return None     # without a count, the job would be released for ever
+            return Ending("release", _UNCOUNTED_DELAY_S, usual_ending.reason)
+        # This worker can never count. Use an attempt, or the job would be released for ever.
+        return None
 
 
 def _count_unstarted(message: LeasedMessage, reason: str) -> Ending:
@@ -69,7 +71,7 @@ def _count_unstarted(message: LeasedMessage, reason: str) -> Ending:
     return Ending("release", delay_s, reason)
 
 
-# --- a workflow that has made progress
+# --- a workflow that has made progress, or has left a stopping pool
 
 
 def forgive_this_attempt(store: Checkpoints) -> None:

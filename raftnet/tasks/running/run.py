@@ -214,7 +214,7 @@ class Run:
                     return self._finish(value)
                 return await asyncio.to_thread(self._finish, value)
         except BaseException as error:
-            if self.control.forced and not self.store.is_used:
+            if self.control.forced_cause and not self.store.is_used:
                 # After a cancel or a time limit, `_fail` sends no request for a job without steps.
                 # Thousands of jobs may be stopped at once, so use no thread.
                 self._fail(error)
@@ -487,7 +487,7 @@ class Run:
         if self._commits is not None:
             # A step that was rolled back keeps its UNCOMMITTED entry, which rejects the retry.
             self._commits.finish()
-        if not self.control.forced:
+        if not self.control.forced_cause:
             if is_unstarted:
                 self.control.ending_without_start = retrying.ending_without_start(message, error)
             elif isinstance(error, _Shutdown):
@@ -500,7 +500,7 @@ class Run:
         ending = self.control.ending(message, error)
         if self.reported and (ending == CANCELLED or ending.verb == "reject"):
             self.connection.report(Report(message, self.reported, is_final=True))
-        if self.control.forced:
+        if self.control.forced_cause:
             # After a cancel or a time limit, the pool settles the message, once the job's threads
             # and processes have ended.
             return

@@ -35,7 +35,7 @@ def enter(job: RunningJob, message: LeasedMessage, body: dict[str, Any],
 
     def is_error_for_sentry(error: BaseException) -> bool:
         # A cancelled job is no error, and `note_aborted` reports a time limit.
-        return not control.forced and is_error(error)
+        return not control.forced_cause and is_error(error)
 
     with contextlib.ExitStack() as stack:
         trace_fields = _enter_harmlessly(stack, tracing.incoming(body))

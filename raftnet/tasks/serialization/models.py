@@ -1,7 +1,8 @@
 """Converts pydantic's models, and its field types such as HttpUrl.
 
 This module uses pydantic only if the program has imported it. A *dump* is the JSON that pydantic
-writes for a model.
+writes for a model. A *note* (notes.py) travels beside a dump, and has the facts that JSON omits,
+such as which fields were unset. conversion.py defines Place, Mode and adaptations.
 """
 
 import contextlib
@@ -101,12 +102,13 @@ def constructor_aliases(kind: type) -> dict[str, str]:
 
 
 def write(kind: Any, model: Any, place: Place) -> Any:
-    """Return the first dump of the model from which the class `kind` restores it.
+    """Return JSON for the model. Try several dumps, and take the first that the class `kind` reads
+    back as an equal model.
 
     A dump that leaves a field to a default factory is only used if there is no other, because the
     factory may return another value in the worker.
     """
-    place[CONVERSION].has_models = True
+    place[CONVERSION].has_models = True     # tells the caller to attach a note
     errors: list[Exception] = []
     incomplete_dumps = []
     for dump in _candidate_dumps(model):
@@ -115,8 +117,9 @@ def write(kind: Any, model: Any, place: Place) -> Any:
             received = _validate(kind, data)
             is_complete = not _has_generated_default(received)
             if received != model:
+                # A difference that the note will carry is harmless. Any other raises Misfit.
                 note = notes.find(model, received)
-                compare(model, notes.restore(received, note), place)    # may raise Misfit
+                compare(model, notes.restore(received, note), place)
             if is_complete:
                 return data
             incomplete_dumps.append(data)
@@ -258,7 +261,8 @@ def _put(container: Any, path: list[Any], item: Any) -> Any:
 def read(kind: Any, mode: Mode, data: Any, place: Place) -> Any:
     """Return a model of the class `kind`.
 
-    If pydantic refuses the data, the extended rules repair it if possible, and try again.
+    If pydantic refuses the data and `mode` is extended, which means lenient, repair the refused
+    values and try once more. Each repair counts as an adaptation.
     """
     convert_untyped(data, place)        # checks JSON's limits
     try:
@@ -273,13 +277,20 @@ def read(kind: Any, mode: Mode, data: Any, place: Place) -> Any:
         place[CONVERSION].adaptations += adaptations
         model = _validate(kind, data)
     if has_number(data):
-        # From JSON text, pydantic reads a number as a float, so a Decimal loses digits. From Python
-        # data, it takes all the digits of a JsonNumber. So read a second model in that way, and
-        # copy the digits of its decimals into the first.
-        with contextlib.suppress(ValueError, TypeError):
-            exact_model = kind.model_validate(copy.deepcopy(data), strict=False)
-            notes.restore(model, notes.find(exact_model, model, notes.is_same_float))
+        _restore_decimal_digits(kind, data, model)
     return model
+
+
+def _restore_decimal_digits(kind: Any, data: Any, model: Any) -> None:
+    """Give the model's Decimal fields, in place, all the digits that they have in the data.
+
+    From JSON text, pydantic reads a number as a float, so a Decimal loses digits. From Python data,
+    it takes all the digits of a JsonNumber. So read a second model in that way, and copy its
+    decimals into the first.
+    """
+    with contextlib.suppress(ValueError, TypeError):
+        exact_model = kind.model_validate(copy.deepcopy(data), strict=False)
+        notes.restore(model, notes.find(exact_model, model, notes.is_same_float))
 
 
 def _validate(kind: Any, data: Any) -> Any:

@@ -176,8 +176,8 @@ class Checkpoints:
         self._notes.append(changes)
 
     def record(self, changes: Entries) -> None:
-        """Store the entries of a finished step. The job has made progress, so its earlier attempts
-        are forgiven. If the nodes' memory is full, wait up to FULL_WAIT_S for room."""
+        """Store that a step has finished or committed. The job has made progress, so its earlier
+        attempts are forgiven. If the nodes' memory is full, wait up to FULL_WAIT_S for room."""
         with self.lock, self.guarded():
             earlier_attempts = self.message.deliveries - 1
             if self.entries.get(FORGIVEN, 0) != earlier_attempts:
@@ -226,19 +226,21 @@ class Checkpoints:
         the operations."""
         entries = self.entries
         notes = self._notes.copy()      # another thread may add notes meanwhile
-        if WAITS in entries:            # the job has woken up, so that list is out of date
-            changes = {WAITS: None} | changes
+        # WAITS describes only the last suspension, so any write that does not set it removes it.
+        if WAITS in entries:
+            changes = {WAITS: None} | changes       # a value in `changes` wins
         all_changes = _combine([*notes, changes])
+        # Large entries are stored as a log of changes, which an unchanged WAITS would lengthen.
         if all_changes.get(WAITS) == entries.get(WAITS):
-            all_changes.pop(WAITS, None)    # repeating it would grow the parts at each wake-up
+            all_changes.pop(WAITS, None)
 
         plan = self._writer.plan(all_changes, operations, self.now(), folds)
-        for operation in plan.early_puts:
+        for operation in plan.early_puts:       # data that is too large for the transaction
             self.request([operation])
         results = self.request([*operations, *plan.operations], when)
 
         self._writer.mark_executed(plan)
-        update(entries, changes)
+        update(entries, changes)        # `note` has already applied the notes
         del self._notes[:len(notes)]
         return results[:len(operations)]
 
@@ -324,7 +326,7 @@ def _combine(changes_in_order: list[Entries]) -> Entries:
 
 def _is_stopped(message: LeasedMessage) -> bool:
     """Return whether the job has lost its lease, is cancelled, or is past its time limit."""
-    return message.lost or control_of(message).forced is not None
+    return message.lost or control_of(message).forced_cause is not None
 
 
 def _is_permanent(error: RaftnetError) -> bool:

@@ -33,7 +33,7 @@ BUSY_WAIT_S = 0.02      # the longest wait while prefetched messages are ready o
 # is fast if an acknowledgement within the last _RECENT_S took at most SLOW_S.
 SLOW_S = 0.01
 _RECENT_S = 1.0
-_ENOUGH = 8             # see `_due_at`
+_SMALL_BATCH_MAX = 8    # up to this size, a batch waits for more than half of the pool's jobs
 _RECEIPTS_MAX = MachineConfig().receipts_per_command_max
 _RESULTS_MAX = 100      # the most jobs with results in one request
 _REQUESTS_MAX = 32      # the most requests in flight on one route; each needs a session
@@ -58,7 +58,7 @@ class Batching:
         self._in_flight = Counter[Hashable]()       # the number of requests, by route
         # When the first waiting job has finished, or _OVERDUE if any job must not wait.
         self._waiting_since = _NO_JOBS
-        self._paused_until = -math.inf              # see PAUSE_S
+        self._no_idle_wait_until = -math.inf        # see PAUSE_S
         self._fast_until = -math.inf                # see SLOW_S
 
     def add(self, job: Job, now: float, has_moved: bool = False) -> None:
@@ -134,27 +134,25 @@ class Batching:
         return settles
 
     def _due_at(self, now: float) -> float:
-        """Return when the batches must be sent. If an idle wait has timed out, start a pause.
-
-        They are sent at once if enough jobs have finished: half of the pool's jobs, and at least as
-        many as the workers can run at once, up to _ENOUGH. For 4 workers that run one job each,
-        that is 4 of 4 jobs, or 20 of 40.
-        """
+        """Return when the batches must be sent: now if enough jobs have finished, and otherwise at
+        the end of a busy or an idle wait."""
         by_state = self._jobs.by_state
         held = len(self._jobs)
         runnable = min(held, self._settings.processes * self._settings.concurrency)
-        enough = max(held // 2, min(runnable, _ENOUGH))
+        # Wait for half of the pool's jobs. If that is only a few, wait for all that run at once.
+        enough = max(held // 2, min(runnable, _SMALL_BATCH_MAX))
         if self._waiting_since == _OVERDUE or len(by_state[FINISHED]) >= enough:
             return now
 
         is_prefetching = held > runnable
-        has_more_work = by_state[READY] or by_state[SETTLING]       # a Settle brings new messages
+        # The request that settles jobs also leases their replacements.
+        has_more_work = by_state[READY] or by_state[SETTLING]
         if is_prefetching and has_more_work and now < self._fast_until:
             return self._waiting_since + BUSY_WAIT_S
 
-        if now < self._paused_until:
+        if now < self._no_idle_wait_until:
             return now
         due_at = self._waiting_since + IDLE_WAIT_S
-        if now >= due_at:
-            self._paused_until = now + PAUSE_S
+        if now >= due_at:       # too few jobs have followed, so waiting does not pay for a while
+            self._no_idle_wait_until = now + PAUSE_S
         return due_at

@@ -217,28 +217,37 @@ class Supervisor:
         """Run one process after another, until the pool stops. This is a keeper.
 
         A process that has taken a job is replaced at once. Otherwise the keeper pauses first, and
-        the pause grows each time. `is_first` marks the keeper of the pool's first process."""
+        the pause grows each time. `is_first` marks the keeper of the pool's first process, which
+        also applies the app's settings and schedules."""
         process = await self._start_initial(is_first)
         if process is None:
             return
         self._note_ready()
         pause_s = PAUSE_S_MIN
         while True:
-            died = None
+            has_worked = False
             if process is not None:     # None after a failed restart
-                died = await self._serve(process)
+                has_worked = await self._serve_until_exit(process)
             if self._stopping.is_set():
                 return
-            if process is not None and process.worker.jobs_taken:
+            if has_worked:
                 pause_s = PAUSE_S_MIN
             else:
-                if died is not None:
-                    self._note_failed_start(died)
-                    self._log.warn(f"{died} before its first job; restarting it")
-                with contextlib.suppress(TimeoutError):
+                with contextlib.suppress(TimeoutError):     # a stop ends the pause early
                     await asyncio.wait_for(self._stopping.wait(), pause_s)
                 pause_s = min(2 * pause_s, PAUSE_S_MAX)
             process = await self._restart(is_first)
+
+    async def _serve_until_exit(self, process: WorkerProcess) -> bool:
+        """Give jobs to a process until it exits, and return whether it has taken any. If it has
+        not, and the pool is not stopping, its start has failed."""
+        exit_error = await self._serve(process)
+        if process.worker.jobs_taken:
+            return True
+        if not self._stopping.is_set():
+            self._note_failed_start(exit_error)
+            self._log.warn(f"{exit_error} before its first job; restarting it")
+        return False
 
     async def _serve(self, process: WorkerProcess) -> WorkerDiedError:
         """Give jobs to a process until it ends, and return how it has ended."""

@@ -113,9 +113,7 @@ class Tally:
         self._outcomes: Counter[str] = Counter()
         self._total_s = 0.0
         self._durations: Counter[int] = Counter()       # all attempts, by their bucket in EDGES_S
-        # `_durations` is copied at most every half hour. The recent attempts are those since the
-        # older of the last two copies.
-        self._older_copy: Counter[int] = Counter()
+        self._older_copy: Counter[int] = Counter()      # see `_copy_durations_if_due`
         self._newer_copy: Counter[int] = Counter()
         self._copied_at = now
         self._periods: deque[_PeriodCounts] = deque(maxlen=_PERIODS_MAX)
@@ -124,23 +122,31 @@ class Tally:
         # schedule's later messages, which are in the same group.
         self._blocks_ticks = False
 
-    def add(self, outcome: str, durations: list[float], now: float) -> None:
-        """Count one attempt with this outcome for each of the durations."""
-        if now > self._copied_at + _HALF_HOUR_S:
-            self._older_copy = self._newer_copy
-            self._newer_copy = self._durations.copy()
-            self._copied_at = now
-        self._outcomes[outcome] += len(durations)
-        self._total_s += sum(durations)
-        # For speed, `map` finds the buckets without a loop in Python. The last bucket has no end.
-        self._durations.update(map(bisect_left, repeat(EDGES_S[:-1]), durations))
+    def add(self, outcome: str, durations_s: list[float], now: float) -> None:
+        """Count one attempt with this outcome for each of the durations: in the totals, in the
+        histogram of durations, and in the current period."""
+        self._copy_durations_if_due(now)
+        self._outcomes[outcome] += len(durations_s)
+        self._total_s += sum(durations_s)
+        inner_edges_s = EDGES_S[:-1]        # the last bucket has no end
+        # This is `bisect_left(inner_edges_s, duration_s)` for each duration, without a Python loop.
+        buckets = map(bisect_left, repeat(inner_edges_s), durations_s)
+        self._durations.update(buckets)
 
         if not self._periods or now >= self._periods[-1].start + _PERIOD_S:
             self._periods.append(_PeriodCounts(now))
         period = self._periods[-1]
-        period.attempts += len(durations)
+        period.attempts += len(durations_s)
         if outcome == "failed":
-            period.failed += len(durations)
+            period.failed += len(durations_s)
+
+    def _copy_durations_if_due(self, now: float) -> None:
+        """Keep the last two half-hourly copies of the histogram. `_durations - _older_copy` is then
+        the histogram of the recent attempts."""
+        if now > self._copied_at + _HALF_HOUR_S:
+            self._older_copy = self._newer_copy
+            self._newer_copy = self._durations.copy()
+            self._copied_at = now
 
     def note_failure(self, job: Job, now: float) -> None:
         """Remember why a job has failed. The attempt itself is counted by `add`."""

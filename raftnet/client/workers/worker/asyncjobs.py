@@ -207,9 +207,10 @@ class AsyncJobs:
             return
         may_exit = is_cancelled and self._runs_one_job_at_a_time
         deadline = self.loop.time() + _HELPERS_GRACE_S
-        while job.is_active():
+        # Without `may_exit`, this waits until the helpers end or the pool kills the process.
+        while job.has_running_helpers():
             if may_exit and self.loop.time() > deadline:
-                helpers.end_all()
+                helpers.end_all()       # exits the process, so it does not return
             await asyncio.sleep(_HELPERS_POLL_S)
 
     def _create_task(self, previous_factory: Any, loop: asyncio.AbstractEventLoop, coroutine: Any,

@@ -2,6 +2,7 @@
 
 import os
 import threading
+from typing import NoReturn
 
 from raftnet.client.workers import reporting
 from raftnet.client.workers.sessions import session_members
@@ -26,7 +27,7 @@ def has_processes() -> bool:
     return session_members(pid) != {pid}
 
 
-def end_all() -> None:
+def end_all() -> NoReturn:
     """Exit this process at once, to end the helpers of a cancelled job.
 
     The threads end with the process. The pool kills the remaining processes, and only then removes

@@ -35,7 +35,7 @@ class Job:
         self.futures.add(future)
         future.add_done_callback(self.futures.discard)
 
-    def is_active(self) -> bool:
+    def has_running_helpers(self) -> bool:
         """Return whether anything that the job has started may still be running."""
         if self.futures or self._has_busy_threads():
             return True

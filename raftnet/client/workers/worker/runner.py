@@ -295,7 +295,7 @@ class Runner:
         If the job has exceeded its time limit, also tell the app.
         """
         report = self._describe_failure(message, error)
-        if self._app is not None and message._control.forced is Cause.TIME_LIMIT:
+        if self._app is not None and message._control.forced_cause is Cause.TIME_LIMIT:
             task_name, _ = self._app.describe(message)
             self._app.note_aborted(task_name, message.id, message.queue, message.deliveries,
                                    report.ending.reason)
@@ -348,8 +348,10 @@ class Runner:
 def _is_async(function: Function, concurrency: int) -> bool:
     """Return whether to call the function inside the event loop.
 
-    A plain wrapper around an async function counts as async only with concurrency. Without
-    concurrency it is called outside the loop, because it may run a loop of its own.
+    A decorator may put a plain wrapper around an async function. The wrapper either returns the
+    coroutine, or runs it with `asyncio.run`, which fails inside a loop. With a concurrency of 1,
+    calling it outside the loop works for both kinds. With more, the jobs have to share the loop, so
+    the wrapper is taken to be of the first kind.
     """
     candidates = [function, type(function).__call__]        # an object may have an async __call__
     if concurrency > 1:
