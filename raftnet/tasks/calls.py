@@ -137,20 +137,20 @@ def checked_body(data: bytes) -> dict[str, Any]:
 
 
 def checked_fields(body: Any) -> dict[str, Any]:
-    """As `checked_body`, for a message that is already parsed. Adds any missing `args` and
-    `kwargs`."""
+    """Check that parsed JSON is a task's message, and return it. Raises Reject if it is not.
+    Missing or empty `args` and `kwargs` are set in place to an empty list and dict."""
     if type(body) is not dict or type(body.get("task")) is not str:
         raise Reject(f'{_NOT_A_TASK}, but it has no field "task" with a string')
     if type(body.get("args")) is not list:
-        _check_empty(body, "args", "an array")
+        _reject_unless_empty(body, "args", "an array")
         body["args"] = []
     if type(body.get("kwargs")) is not dict:
-        _check_empty(body, "kwargs", "an object")
+        _reject_unless_empty(body, "kwargs", "an object")
         body["kwargs"] = {}
     return body
 
 
-def _check_empty(body: dict[str, Any], name: str, expected: str) -> None:
+def _reject_unless_empty(body: dict[str, Any], name: str, expected: str) -> None:
     """Raise Reject unless a field that lacks the `expected` type is missing or empty.
 
     `"kwargs": []` is accepted, because some languages cannot tell an empty array from an empty

@@ -169,15 +169,20 @@ async def agather(name: str, calls: Iterable[Call[Any]], errors: bool = False, *
 def _check_gather(run: Run, key: str, calls: list[Call[Any]], accepts_errors: bool,
                   timeout: Timeout) -> list[Any] | Pending:
     """Start the children unless an earlier run has. Return their results if all have ended, or else
-    Pending. Raises ChildError, TimedOut or TaskError."""
-    ancestor_groups = run.body.get("groups")        # set if this job is itself a child
+    Pending. With `accepts_errors`, a failed child's result is a JobError. Raises ChildError,
+    TimedOut or TaskError."""
+    # If this job is itself a child, its ancestors occupy these message groups while they wait.
+    ancestor_groups = run.body.get("groups")
     entry = children.gather(run.store, key, calls, accepts_errors, _deadline(timeout, run),
                             ancestor_groups)
     if isinstance(entry, Pending):
         return entry
 
     task_names = expanded(entry["tasks"])       # stored as pairs of a name and a count
-    positions = _match_calls(run, key, entry, calls) or range(len(task_names))
+    # This run may list the calls in another order than the run that has enqueued them.
+    positions = _match_calls(run, key, entry, calls)
+    if not positions:
+        positions = range(len(task_names))
 
     # A task's signature restores the type of its result.
     signatures: dict[str, Signature | None] = {

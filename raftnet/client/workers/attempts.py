@@ -8,6 +8,7 @@ attempt's `Cause` and the task's `Policy` into an `Ending`, whose verb settles t
     release   The job is retried without using an attempt.
     reject    The message becomes a dead letter, or is retried if its queue keeps no dead letters.
 
+Workers call `ending_of` through `Control.ending`, which skips it for a job that they cannot start.
 The queue's own delivery limit is not checked here. The nodes enforce it: a nack at that limit
 makes the message a dead letter (`_come_back` in machine/operations/deliveries.py).
 """

@@ -42,7 +42,9 @@ def task_modules() -> list[str]:
 def check_module(path: str, modules: Sequence[str], alias: str) -> None:
     """Raise ImproperlyConfigured unless a task's path is listed, or its module is already loaded.
 
-    `modules` is the option MODULES of the backend with this alias.
+    Before refusing, this imports the project's views, which may load the module. A malformed path,
+    or one in `__main__`, is always refused. `modules` is the option MODULES of the backend with
+    this alias.
     """
     if not _is_allowed(path, modules):
         raise ImproperlyConfigured(

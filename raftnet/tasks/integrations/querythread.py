@@ -24,7 +24,8 @@ def run_loop(function: Callable[[], Any]) -> Any:
     if not _is_in_transaction():
         return function()
     # sync_to_async moves the function to another thread. async_to_sync waits for it, and meanwhile
-    # makes this thread run the queries that the function passes to asgiref.
+    # makes this thread run the queries that the function passes to asgiref. `_outcome_of` puts the
+    # function's result or exception into a Future.
     in_other_thread = sync_to_async(_outcome_of, thread_sensitive=False)
     outer_loop = getattr(SyncToAsync.threadlocal, "main_event_loop", None)
     try:

@@ -41,17 +41,21 @@ def is_unknown_task(error: BaseException) -> bool:
 
 
 def ending_without_start(message: LeasedMessage, error: BaseException) -> Ending | None:
-    """Return how to settle a job that this worker cannot start, but another one may. It is released
-    with the queue's backoff, up to the delivery limit. None means that the usual rules apply."""
+    """Return how to settle a job that this worker cannot start, but another one may.
+
+    The job is released with the queue's backoff, which uses no attempt. These releases are counted
+    in a key, and at the queue's delivery limit the job is rejected. None means that the usual rules
+    apply instead."""
     usual_ending = ending_after(error, with_place=True)     # its reason names the file and line
-    if usual_ending.verb != "nack":     # a Reject, or the release after the nodes' memory was full
+    if usual_ending.verb != "nack":     # only a nack would use an attempt
         return None
     try:
         return _count_unstarted(message, usual_ending.reason)
     except RaftnetError as request_error:
         if may_heal(request_error):     # an outage, for example: release it without counting
             return Ending("release", _UNCOUNTED_DELAY_S, usual_ending.reason)
-        # This worker can never count. Use an attempt, or the job would be released for ever.
+        # The key can never be written, for example because its name is too long. Use an attempt,
+        # or the job would be released for ever.
         return None
 
 

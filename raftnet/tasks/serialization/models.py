@@ -28,12 +28,12 @@ from raftnet.tasks.serialization.contents import (
 from raftnet.tasks.serialization.conversion import CONVERSION, Misfit, Mode, Place
 from raftnet.tasks.serialization.plainjson import convert_untyped
 from raftnet.tasks.serialization.roundtrip import compare
-from raftnet.tasks.serialization.scalars import FORMS, Form, has_number
+from raftnet.tasks.serialization.scalars import FORMS, Form, has_json_number
 from raftnet.tasks.serialization.unions import Fit, unambiguous_best
 
 _HAS_BACKSLASHES = os.sep != "/"        # in the paths of this system
-# The default factories that always return the same value. None means that a field has no factory.
-_CONSTANT_FACTORIES = (None, list, dict, set)
+# The default factories that always return the same value.
+_CONSTANT_FACTORIES = (list, dict, set)
 # The types of pydantic's validation errors for a field that the model does not have.
 _UNKNOWN_FIELD_ERRORS = ("extra_forbidden", "unexpected_keyword_argument")
 # The empty value that pydantic accepts, by the type of its error for another empty value.
@@ -103,7 +103,7 @@ def constructor_aliases(kind: type) -> dict[str, str]:
 
 def write(kind: Any, model: Any, place: Place) -> Any:
     """Return JSON for the model. Try several dumps, and take the first that the class `kind` reads
-    back as an equal model.
+    back as the same model, once its note is applied. Raises Misfit or pydantic's error.
 
     A dump that leaves a field to a default factory is only used if there is no other, because the
     factory may return another value in the worker.
@@ -117,7 +117,7 @@ def write(kind: Any, model: Any, place: Place) -> Any:
             received = _validate(kind, data)
             is_complete = not _has_generated_default(received)
             if received != model:
-                # A difference that the note will carry is harmless. Any other raises Misfit.
+                # `compare` raises Misfit for any difference that the note cannot carry.
                 note = notes.find(model, received)
                 compare(model, notes.restore(received, note), place)
             if is_complete:
@@ -135,7 +135,8 @@ def write(kind: Any, model: Any, place: Place) -> Any:
 
 
 def _has_generated_default(model: Any) -> bool:
-    """Return whether a factory such as date.today has filled an unset field, at any depth."""
+    """Return whether a factory such as date.today has filled an unset field, in the model or in
+    anything that it contains. In the worker, that factory could return another value."""
     all_parts = [model]
     seen = set()
     for part in all_parts:      # the list grows during the loop
@@ -147,7 +148,9 @@ def _has_generated_default(model: Any) -> bool:
             continue
         for unset_name in vars(part).keys() - part.model_fields_set:
             info = type(part).model_fields.get(unset_name)
-            if info and info.default_factory not in _CONSTANT_FACTORIES:
+            if info is None or info.default_factory is None:
+                continue
+            if info.default_factory not in _CONSTANT_FACTORIES:
                 return True
     return False
 
@@ -262,7 +265,8 @@ def read(kind: Any, mode: Mode, data: Any, place: Place) -> Any:
     """Return a model of the class `kind`.
 
     If pydantic refuses the data and `mode` is extended, which means lenient, repair the refused
-    values and try once more. Each repair counts as an adaptation.
+    values, such as a duration in another language's format, and try once more. Each repair counts
+    as an adaptation, and a union chooses the member that needs the fewest.
     """
     convert_untyped(data, place)        # checks JSON's limits
     try:
@@ -276,7 +280,7 @@ def read(kind: Any, mode: Mode, data: Any, place: Place) -> Any:
         adaptations, data = repair
         place[CONVERSION].adaptations += adaptations
         model = _validate(kind, data)
-    if has_number(data):
+    if has_json_number(data):
         _restore_decimal_digits(kind, data, model)
     return model
 

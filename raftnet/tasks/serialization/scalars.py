@@ -61,7 +61,7 @@ def parse_float(text: str) -> float:
     return number
 
 
-def has_number(data: Any) -> bool:
+def has_json_number(data: Any) -> bool:
     """Return whether parsed JSON contains a JsonNumber, whose digits `json.dumps` would change."""
     all_parts = [data]
     for part in all_parts:      # the list grows during the loop

@@ -244,7 +244,8 @@ class TestCluster(Connection):
     def _stoppable(self, message: LeasedMessage) -> Iterator[None]:
         """Stop the job inside this block when it is cancelled, or at its soft limit in real time.
 
-        Cancelling a running job writes its stop key, so the key is read after every command.
+        Cancelling a running job writes its stop key, so the key is read after every write to the
+        in-memory cluster.
         """
         control = control_of(message)
         stop_key = JobKeys(message.queue, message.id).stop
@@ -256,7 +257,7 @@ class TestCluster(Connection):
                     control.stop(Cause.CANCELLED)
 
         with contextlib.ExitStack() as stack:
-            # An Interrupter raises the exception of a stop by a signal, so only in the main thread.
+            # The Interrupter raises its exception with a signal, which needs the main thread.
             if threading.current_thread() is threading.main_thread():
                 interrupter = stack.enter_context(contextlib.closing(Interrupter()))
                 interrupter.begin(control)

@@ -48,8 +48,8 @@ RENEW_S = DAY_S         # a key that does not change is written again after this
 FULL_WAIT_S = 60.0      # how long a step's result waits for memory, before the step is repeated
 _FULL_PAUSE_S = 0.5
 
-# The entry with the number of failed attempts before the last stored step. They count neither
-# towards the task's `retries` nor towards its backoff.
+# The entry with the number of failed attempts before the last stored step, and of those that a
+# shutdown has ended. They count neither towards the task's `retries` nor towards its backoff.
 FORGIVEN = "earlier attempts"
 WAITS = "waits"         # the entry that lists the waits of a suspended job
 
@@ -223,14 +223,15 @@ class Checkpoints:
     def _write(self, changes: Entries, operations: list[Operation], when: Operation | None = None,
                folds: bool = False) -> list[Any]:
         """Store the notes and the changes together with the operations, and return the results of
-        the operations."""
+        the operations. The parameters are those of `save`. Call it with the lock, inside `guarded`.
+        """
         entries = self.entries
         notes = self._notes.copy()      # another thread may add notes meanwhile
         # WAITS describes only the last suspension, so any write that does not set it removes it.
         if WAITS in entries:
             changes = {WAITS: None} | changes       # a value in `changes` wins
         all_changes = _combine([*notes, changes])
-        # Large entries are stored as a log of changes, which an unchanged WAITS would lengthen.
+        # Do not write WAITS again if it is unchanged: with parts, every change adds to their size.
         if all_changes.get(WAITS) == entries.get(WAITS):
             all_changes.pop(WAITS, None)
 

@@ -271,7 +271,7 @@ def _finished_entry(entry: Entry, outcomes: list[JobOutcome]) -> Entry:
             continue
         result = read_result(data, scalars.parse_float)
         results.append(result)
-        if scalars.has_number(result):
+        if scalars.has_json_number(result):
             exact_texts[str(position)] = data.decode(errors="surrogatepass")
 
     finished = _without(entry, "ids", "queues", "since", "until")

@@ -249,6 +249,6 @@ def _entry_for(name: str, data: bytes) -> dict[str, Any]:
         entry = {field: values.decode(value, Any, "its value") for field, value in fields.items()}
     except (TypeError, ValueError, RecursionError) as error:
         raise TaskError(f"the event {name!r} is not valid JSON: {error}") from None
-    if not has_envelope and scalars.has_number(parsed):
+    if not has_envelope and scalars.has_json_number(parsed):
         entry["text"] = text        # keeps the digits that a float would lose
     return entry

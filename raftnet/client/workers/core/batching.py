@@ -2,7 +2,7 @@
 
 If jobs take less time than a request, the cost of the requests limits a pool. So a quick,
 successful job waits briefly until enough others have finished. Any other job is settled at once,
-and the waiting jobs are then settled too. The wait is a *busy wait* if the workers have prefetched
+and the waiting jobs are then settled too. The wait is a *prefetch wait* if the workers have other
 messages to run meanwhile, and otherwise an *idle wait*, which is shorter.
 
 A *batch* is a list of jobs with the same route (see actions.py) and the same kind of ending.
@@ -28,8 +28,8 @@ from raftnet.config import MachineConfig
 QUICK_S = 0.003         # a job that ran for longer than this never waits
 IDLE_WAIT_S = 0.003     # the longest wait if a worker may be idle meanwhile
 PAUSE_S = 0.1           # after an idle wait has timed out, there is none for this long
-BUSY_WAIT_S = 0.02      # the longest wait while prefetched messages are ready or on their way
-# A busy wait also needs a fast network, because otherwise round trips limit the pool. The network
+PREFETCH_WAIT_S = 0.02  # the longest wait while prefetched messages are ready or on their way
+# A prefetch wait also needs a fast network, or else round trips limit the pool. The network
 # is fast if an acknowledgement within the last _RECENT_S took at most SLOW_S.
 SLOW_S = 0.01
 _RECENT_S = 1.0
@@ -59,7 +59,7 @@ class Batching:
         # When the first waiting job has finished, or _OVERDUE if any job must not wait.
         self._waiting_since = _NO_JOBS
         self._no_idle_wait_until = -math.inf        # see PAUSE_S
-        self._fast_until = -math.inf                # see SLOW_S
+        self._network_is_fast_until = -math.inf     # see SLOW_S
 
     def add(self, job: Job, now: float, has_moved: bool = False) -> None:
         """Put a job that has its ending into a batch.
@@ -93,7 +93,7 @@ class Batching:
         """Note that a request has ended, and whether the network was fast."""
         self._in_flight[settle.route] -= 1
         if settle.ending == ACK and now <= settle.sent_at + SLOW_S:
-            self._fast_until = now + _RECENT_S
+            self._network_is_fast_until = now + _RECENT_S
 
     def take(self, now: float, hurries: bool) -> list[Settle]:
         """Return the requests that are due, and mark their jobs as SETTLING.
@@ -135,11 +135,13 @@ class Batching:
 
     def _due_at(self, now: float) -> float:
         """Return when the batches must be sent: now if enough jobs have finished, and otherwise at
-        the end of a busy or an idle wait."""
+        the end of a prefetch wait or an idle wait. An idle wait that times out also turns idle
+        waits off for PAUSE_S."""
         by_state = self._jobs.by_state
         held = len(self._jobs)
         runnable = min(held, self._settings.processes * self._settings.concurrency)
-        # Wait for half of the pool's jobs. If that is only a few, wait for all that run at once.
+        # Wait for half of the pool's jobs, as in 20 of 40. A small pool waits for more than half,
+        # as in 4 of 4 or 8 of 10, if that many run at once.
         enough = max(held // 2, min(runnable, _SMALL_BATCH_MAX))
         if self._waiting_since == _OVERDUE or len(by_state[FINISHED]) >= enough:
             return now
@@ -147,8 +149,8 @@ class Batching:
         is_prefetching = held > runnable
         # The request that settles jobs also leases their replacements.
         has_more_work = by_state[READY] or by_state[SETTLING]
-        if is_prefetching and has_more_work and now < self._fast_until:
-            return self._waiting_since + BUSY_WAIT_S
+        if is_prefetching and has_more_work and now < self._network_is_fast_until:
+            return self._waiting_since + PREFETCH_WAIT_S
 
         if now < self._no_idle_wait_until:
             return now

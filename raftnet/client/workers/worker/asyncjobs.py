@@ -205,6 +205,7 @@ class AsyncJobs:
         is_cancelled = has_failed and Cause.CANCELLED in causes
         if not is_cancelled and Cause.TIME_LIMIT not in causes:
             return
+        # After a time limit, the pool soon kills the process anyway.
         may_exit = is_cancelled and self._runs_one_job_at_a_time
         deadline = self.loop.time() + _HELPERS_GRACE_S
         # Without `may_exit`, this waits until the helpers end or the pool kills the process.

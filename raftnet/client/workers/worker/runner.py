@@ -175,12 +175,12 @@ class Runner:
             return
         if stop.cause is Cause.LOST:
             if not message.settled:
-                message.lost = True
+                message.lost = True     # the job sees this as `cancelled`
         elif stop.cause is Cause.TIME_LIMIT:
-            # Only a job on the event loop can be cancelled. Otherwise the pool kills the process.
+            # A time limit can interrupt only an asyncio task. Otherwise the pool kills the process.
             if self._async_jobs is not None:
                 self._async_jobs.expire(stop.delivery)
-        else:
+        else:       # a cancel, a soft limit or a shutdown
             message._control.stop(stop.cause)
 
     # --- running a job in the main thread
