@@ -107,7 +107,7 @@ class DocumentsTest(unittest.TestCase):
                 for part in re.split(r"^(?=class |def )", read(path), flags=re.MULTILINE):
                     owner = re.match(r"class (\w+)", part)
                     known |= {(owner[1] if owner else module, name)
-                              for name in re.findall(r"^ *def (\w+)\(", part, re.MULTILINE)}
+                              for name in re.findall(r"(?m)^ *(?:async )?def (\w+)\(", part)}
         named = {each for each in re.findall(r"`(\w+)\.(\w+)`", read(WALK))
                  if each[1] not in ("py", "md")}
         self.assertGreater(len(named), 20)

@@ -97,7 +97,7 @@ class MessageTest(AppCase):
             sleep("pause", 1)
             self.seen.extend(found)
 
-        self.enterContext(mock.patch.object(self.cluster, "_has_tasks", "shop".__eq__))
+        self.enterContext(mock.patch.object(self.cluster, "_should_serve", "shop".__eq__))
         job = self.client.queue("shop").job(self.start(total).id)
         job.send("it", b"\xef\xbb\xbf[19.90]\r\n")
         job.send("plain", b"19.90")
