@@ -60,6 +60,9 @@ _LARGE_ROUNDS = 20          # for a series with large entries, which the thread 
 _QUIET_S = 6.0              # of the nodes' time
 _IDLE_S = 5.0               # in which an idle node enters what it enters
 _REPEATS = 3                # of membership
+# Entered during only some changes of membership, depending on their timing. On a busy machine, that
+# can be all of the repeats.
+_ENTERED_NOW_AND_THEN = {"raftnet/storage/records.py"}
 _TRIES = 3                  # where the leader changes
 
 
@@ -120,7 +123,7 @@ def count_membership_files(checkout: str) -> Figures:
         cluster.begin()
         idle = _idle_files(cluster)
         found = [_change_members(cluster) for _ in range(_REPEATS)]
-        return {"files.membership": len(set.intersection(*found) - idle)}
+        return {"files.membership": len(set.intersection(*found) - idle - _ENTERED_NOW_AND_THEN)}
 
 
 def count_system_calls(checkout: str) -> Figures:
