@@ -17,7 +17,7 @@ Future = asyncio.Future[Any]
 
 
 class Awaited(NamedTuple):
-    """What an asyncio task is waiting for."""
+    """Describes the await at which an asyncio task is suspended."""
 
     # The unfinished tasks and futures. Empty if the task is ready to run, or if they are unknown.
     futures: list[Future]
