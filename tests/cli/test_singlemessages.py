@@ -14,6 +14,7 @@ from raftnet.client import Client, ErrorCode, NoAnswerError, Queue, RefusedError
 from tests.cli.commandlines import CommandLineCase
 from tests.client.clustertime import ClusterTime
 from tests.client.fakenode import SILENT_AFTER
+from tests.report.celerymessages import CALL, TASK_ID, celery_message
 
 HOSTILE = "a\x1b[2J\r\n7\t\x9b\u202e\udcffz"
 ESCAPED = r"a\x1b[2J\r\n7\t\x9b\u202e\xffz"
@@ -102,6 +103,31 @@ class InspectTest(MessagesCase):
             self.assertEqual(re.findall("\ttask ([^\t]*)", out),
                              ["resize", 'a"é', r"\x1b[2J\t\ud800"])
             self.assertNotIn("\ttask ", self.typed(f"inspect {more} -n 1")[1])
+
+    def test_a_terminal_shows_the_call_of_a_celery_message(self):
+        def shown(*options):
+            return self.run_on_terminal("-s", self.leader.address, "inspect", *options)[1]
+
+        stored = celery_message().decode()
+        self.queue.enqueue(stored)
+        cells = f"task shop.add\tpriority 0\tdeliveries 0\t{CALL}"
+        self.assertEqual(shown(), f"1\t{cells}\n")
+        self.assertEqual(shown("--find", TASK_ID), f"1\tready\t{cells}\n")
+        self.assertEqual(shown("--id", "1").splitlines(), [
+            f"1\tready\t{cells}", f"Celery task id: {TASK_ID}", f"stored message: {stored}"])
+        self.queue.lease(60)[0].reject("no")
+        self.assertIn(f"\tfrom default\t{CALL}\n", shown("--state", "dead"))
+
+    def test_scripts_get_a_celery_message_as_it_is_stored(self):
+        stored = celery_message().decode()
+        self.queue.enqueue(stored)
+        self.queue.enqueue("plain")
+        cells = f"priority 0\tdeliveries 0\t{stored}\n"
+        self.assertEqual(self.typed("inspect -n 1")[1], f"1\t{cells}")
+        self.assertEqual(self.typed("inspect --id 1"), (0, f"1\tready\t{cells}", ""))
+        found = json.loads(self.typed("inspect --json")[1])
+        self.assertEqual(found[0]["text"], stored)
+        self.assertEqual(found[0].keys(), found[1].keys())
 
     def test_an_id_is_found_in_any_state_and_among_the_dead_letters(self):
         self.fill()

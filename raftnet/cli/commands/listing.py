@@ -19,6 +19,7 @@ from raftnet.cli.commands import (
 from raftnet.cli.display import deadletterhint
 from raftnet.cli.display.joblines import job_fields, job_lines
 from raftnet.cli.display.messagelines import (
+    celery_lines,
     inspected_lines,
     listed_lines,
     traceback_lines,
@@ -206,6 +207,8 @@ class Listing:
         else:
             output.lines(listed_lines(message, state, now_ms, self._arguments.sent,
                                       output.readable))
+            if output.readable and self._arguments.id is not None:
+                self._add(celery_lines(message))
             self._add(job_lines(message, now_ms, details) if details else [])
             if example := self._traceback(message, queue):
                 self._add(traceback_lines(example))

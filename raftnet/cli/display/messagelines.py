@@ -5,6 +5,7 @@ from collections.abc import Callable
 from raftnet.cli.terminal.text import one_line
 from raftnet.client.values.receipts import format_receipt
 from raftnet.client.values.units import seconds_text
+from raftnet.report.celerycalls import celery_call
 from raftnet.report.jsonforms import printable, reason_name
 from raftnet.report.tasknames import task_object
 from raftnet.wire.listings import Listed
@@ -18,7 +19,7 @@ def inspected_lines(message: Inspected, now_ms: int, with_sent: bool,
                     readable: bool) -> list[str | bytes]:
     """Return the lines of a plain `inspect`, which a pipe gets byte for byte."""
     cells = [str(message.id), *_details(message, now_ms, with_sent, _seconds, readable)]
-    first = b"\t".join([*(cell.encode() for cell in cells), *_origin_and_body(message)])
+    first = b"\t".join([*(cell.encode() for cell in cells), *_origin_and_body(message, readable)])
     return [first, *(_event_line(event, now_ms, _seconds) for event in message.history)]
 
 
@@ -39,8 +40,20 @@ def listed_lines(message: Listed, state: str, now_ms: int, with_sent: bool,
                   f"held {duration(now_ms - message.taken_ms)}", f"lease ends in {left}"]
         if message.consumer:
             cells.append(f"by {_escaped(message.consumer)}")
-    return ["\t".join([*cells, *map(_escaped, _origin_and_body(message))]),
+    return ["\t".join([*cells, *map(_escaped, _origin_and_body(message, readable))]),
             *(_escaped(_event_line(event, now_ms, duration)) for event in message.history)]
+
+
+def celery_lines(message: Listed) -> list[str]:
+    """Return the lines that --id adds on a terminal, if the message is a Celery task's call."""
+    call = celery_call(message.message)
+    if call is None:
+        return []
+    lines = []
+    if call.task_id:
+        lines.append(f"Celery task id: {call.task_id}")
+    lines.append(f"stored message: {_escaped(message.message)}")
+    return lines
 
 
 def traceback_lines(example: dict[str, str]) -> list[str]:
@@ -52,8 +65,11 @@ def traceback_lines(example: dict[str, str]) -> list[str]:
 
 def _details(message: Inspected, now_ms: int, with_sent: bool, duration: Duration,
              readable: bool) -> list[str]:
-    task = task_object(message.message) if readable else {}
-    cells = [f"task {one_line(task['task'])}"] if task else []
+    cells = []
+    if readable:
+        task = _task_name(message)
+        if task:
+            cells.append(f"task {one_line(task)}")
     cells += [f"priority {message.priority}", f"deliveries {message.deliveries}"]
     if with_sent and message.sent_ms:
         cells.append(f"sent {duration(now_ms - message.sent_ms)} ago")
@@ -64,8 +80,23 @@ def _details(message: Inspected, now_ms: int, with_sent: bool, duration: Duratio
     return cells
 
 
-def _origin_and_body(message: Inspected) -> list[bytes]:
-    return [b"from " + message.origin, message.message] if message.origin else [message.message]
+def _task_name(message: Inspected) -> str | None:
+    call = celery_call(message.message)
+    if call is not None:
+        return call.task
+    return task_object(message.message).get("task")
+
+
+def _origin_and_body(message: Inspected, readable: bool) -> list[bytes]:
+    """Return the last cells. A terminal shows a Celery message's call instead of its JSON."""
+    body = message.message
+    if readable:
+        call = celery_call(body)
+        if call is not None:
+            body = call.text.encode()
+    if message.origin:
+        return [b"from " + message.origin, body]
+    return [body]
 
 
 def _event_line(event: Event, now_ms: int, duration: Duration) -> bytes:

@@ -12,6 +12,7 @@ from raftnet.client.aio.queue import AsyncQueue
 from raftnet.client.values.checks import U64_MAX, to_bytes
 from raftnet.client.values.tracebacks import failure_in
 from raftnet.config import MachineConfig
+from raftnet.report.celerycalls import celery_object
 from raftnet.report.jsonforms import Object, printable
 from raftnet.report.tasknames import task_object
 from raftnet.web.page.queues import link_to
@@ -144,6 +145,7 @@ def message_object(message: Inspected, clock: Clock) -> Object:
         "group": printable(message.group) if message.group else None,
         "origin": link_to(message.origin) if message.origin else None,
         "last": event_object(last, clock) if last else None} | task_object(message.message)
+    found |= celery_object(message.message)
     if isinstance(message, Listed):
         found |= {"due": clock.time(message.due_ms), "taken": clock.time(message.taken_ms),
                   "consumer": printable(message.consumer)}

@@ -19,6 +19,7 @@ from raftnet.client.values.statuses import is_too_old
 from raftnet.errors import MalformedError, RefusedError
 from raftnet.report.jobtexts import waits_text
 from raftnet.report.jsonforms import Object, default_dead_letter, printable
+from raftnet.report.tasknames import task_object
 from raftnet.report.textrows import setting_rows
 from raftnet.web.api import answers
 from raftnet.web.api.call import Call
@@ -174,7 +175,7 @@ async def list_messages(call: Call) -> Response:
 async def _row(call: Call, queue: AsyncQueue, message: Listed, clock: Clock) -> Object:
     """Return a message's row. A workflow's due time is only its next check, so name its wait."""
     row, now = message_object(message, clock), time.time()
-    if message.waiting and "task" in row:
+    if message.waiting and task_object(message.message):
         job = JobKeys(queue.name, message.id)
         if unstarted := await perform(call.client, lambda _: unstarted_of(job)):
             row["waits"] = unstarted.text

@@ -25,6 +25,7 @@ from raftnet.client.values.poolfigures import Figures
 from raftnet.client.values.receipts import default_consumer
 from raftnet.client.values.statuses import is_too_old
 from raftnet.errors import RefusedError
+from raftnet.report.celerycalls import celery_object
 from raftnet.report.jsonforms import Object, printable
 from raftnet.report.tasknames import task_object
 from raftnet.web.api import answers
@@ -48,6 +49,7 @@ REMEMBERED_S = 30
 _STUCK_S = 3                # a shorter job without a lease has probably ended since its report
 _REMEMBERED_MAX = 10_000    # pairs of a consumer and a queue
 _PREVIEW_BYTES = 120
+_READ_BYTES = 200           # more than a preview, because Celery's arguments start near byte 100
 _FRESH_S = 0.9              # a little less than the time between two requests of a dashboard
 _REST = 10                  # the pause after a survey, as a multiple of its duration
 _REST_MAX_S = 10
@@ -227,7 +229,7 @@ async def _read_queue(client: AsyncClient, leader: str, name: bytes, leases_max:
                       waits_max: int) -> Reading:
     queue = client.queue(as_text(name))
     (now_ms, leased), waiters = await asyncio.gather(
-        queue.inspect(leases_max, leader, state="leased", preview=_PREVIEW_BYTES, requests_max=1),
+        queue.inspect(leases_max, leader, state="leased", preview=_READ_BYTES, requests_max=1),
         queue.waiters(waits_max, leader))
     start = time.time() - now_ms / 1000
     shown, hidden = _split_shown(leased)
@@ -305,15 +307,17 @@ def _row(survey: Survey, state: str, consumer: Consumer, queues: dict[bytes, Act
         "messages": [{"id": each.id, "attempt": each.attempt, "since": round(each.since, 1),
                       "queue": link_to(each.queue), "text": _preview(each)}
                      | ({"task": each.task} if each.task else task_object(each.body or b""))
+                     | celery_object(each.body or b"")
                      for each in held[:MESSAGES_SHOWN]]}
 
 
 def _preview(held: Held) -> str | None:
     if held.body is None:
         return None
-    if len(held.body) == held.size:
-        return printable(held.body)
-    return codecs.getincrementaldecoder("utf-8")("backslashreplace").decode(held.body) + "…"
+    start = held.body[:_PREVIEW_BYTES]
+    if len(start) == held.size:
+        return printable(start)
+    return codecs.getincrementaldecoder("utf-8")("backslashreplace").decode(start) + "…"
 
 
 _SURVEYS: WeakKeyDictionary[Stream, dict[str, Survey]] = WeakKeyDictionary()

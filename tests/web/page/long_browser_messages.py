@@ -6,6 +6,7 @@
 import json
 import unittest
 
+from tests.report.celerymessages import TASK_ID, celery_message
 from tests.support import launch
 from tests.web.page.browser import MISSING, PROGRAM, Browser
 from tests.web.page.failures import bury, ids_in
@@ -70,6 +71,25 @@ class TabsTest(unittest.TestCase):
         page.run("location.hash = '#/workers'")
         self.shows("document.querySelector('.held a[href*=tasks] + b')?.textContent", "resize")
         page.sees(f"#{running}")
+
+    def test_a_celery_message_is_shown_as_its_call(self):
+        queue = self.client.queue("celery")
+        number = queue.enqueue(celery_message(argsrepr=MARKUP))
+        call = f"shop.add({MARKUP}, width=80)"
+        page = self.open("celery/ready")
+        self.shows("document.querySelector('.row .body')?.textContent", call)
+        page.click(".text-button")
+        page.sees('"body_encoding":"base64"')
+        page.click(f"text=#{number} shop.add")
+        page.sees(f"Celery task id: {TASK_ID}")
+        (leased,) = queue.lease(3_600)
+        self.addCleanup(leased.ack)
+        page.run("location.hash = '#/workers'")
+        self.shows("document.querySelector('.held a[href*=celery] ~ .body')?.textContent",
+                   call.removeprefix("shop.add"))
+        page.run("location.hash = '#/tasks'")
+        page.type("input[type=search]", TASK_ID)
+        self.shows("document.querySelector('.matches code')?.textContent", call)
 
     def test_other_messages_in_the_dead_letter_queue_are_named(self):
         self.client.queue("fast").configure(dead_letter="slow")

@@ -13,7 +13,8 @@ from raftnet.client.calls import messages
 from raftnet.errors import ErrorCode, RefusedError
 from raftnet.localcluster.processes import wait_until
 from raftnet.web.api.call import Call
-from raftnet.web.page import deadletters, queueview, reasons
+from raftnet.web.page import deadletters, queueview, reasons, workers
+from tests.report.celerymessages import CALL, TASK_ID, celery_message
 from tests.support import forks
 from tests.web.page.failures import bury
 from tests.web.page.whole import Whole
@@ -117,6 +118,29 @@ class RoutesTest(unittest.TestCase):
         self.get("states/reasons", tab="dead")
         self.assertEqual(self.client.leader_status().last_index, before)
         self.assertEqual(self.get("states.dead")["owner"]["path"], "states")
+
+    def test_a_celery_message_has_its_call_in_each_view(self):
+        queue = self.client.queue("celery")
+        number = queue.enqueue(celery_message())
+        (ready,) = self.get("celery/messages")["messages"]
+        (leased,) = queue.lease(3_600, consumer="celery-worker")
+
+        async def read_workers(stream, client):
+            survey = workers.Survey()
+            reading = await workers._read_queue(client, await stream.leader(), b"celery", 10, 1)
+            survey.note(1, {b"celery": reading})
+            return workers.workers_object(survey, "")
+
+        (consumer,) = self.in_process(read_workers)["consumers"]
+        (held,) = consumer["messages"]
+        leased.reject("no")
+        (dead,) = self.get("celery/messages", tab="dead", find=TASK_ID)["messages"]
+        job = self.get(f"celery/jobs/{number}")["message"]
+        for row in (ready, held, dead, job):
+            self.assertEqual((row["task"], row["call"]), ("shop.add", CALL))
+        self.assertEqual(job["task_id"], TASK_ID)
+        self.assertEqual(self.get(f"celery.dead/messages/{number}")["text"],
+                         celery_message().decode())
 
     def test_a_long_body_is_cut_between_characters(self):
         number = self.client.queue("long").enqueue("x" + "é" * 5_000, delay_s=600)

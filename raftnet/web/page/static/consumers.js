@@ -18,6 +18,8 @@ const isLong = (message, now) => now - message?.since > LONG_S;
 
 function message(each, now, hasQueues) {
   const long = isLong(each, now);
+  // A call starts with the name of its task, which the row already shows.
+  const text = each.call?.slice(each.task.length) ?? each.text;
   return h(
     "li",
     {key: `${each.queue.path}/${each.id}`},
@@ -34,7 +36,7 @@ function message(each, now, hasQueues) {
       `#${each.id}`,
     ),
     each.task && h("b", {}, name(each.task)),
-    h("span", {class: "body", dir: "auto"}, each.text === "" ? "(empty)" : each.text),
+    h("span", {class: "body", dir: "auto"}, text === "" ? "(empty)" : text),
     h("span", {class: "about"}, `attempt ${each.attempt}`),
   );
 }

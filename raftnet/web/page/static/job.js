@@ -99,6 +99,7 @@ export function open([path, , id], redraw) {
       {class: "job list"},
       h("p", {class: "status text"}, `This job ${visible(job.status)}.`),
       job.parent && h("p", {class: "parent"}, "Parent: ", link(job.parent)),
+      value("Celery task id", job.message?.task_id),
       value("Progress", job.progress),
       job.message
         ? message(job, canAct)

@@ -96,7 +96,7 @@ export async function expand(opened, part, {path}, id) {
 
 // `opened` has the parts that the user has expanded with `toggle`: "text", "history", "traceback".
 export function row(message, {kind, path, now, opened, toggle, buttons, isGone, isLimited}) {
-  const {id, last, cut, task} = message;
+  const {id, last, cut, task, call} = message;
   const hasRaised = last?.raised || opened.history?.some(event => event.raised);
   const label = h("b", {}, `#${id}`, task && [" ", name(task)]);
   const title = isLimited ? label : h("a", {href: `#/queues/${path}/jobs/${id}`}, label);
@@ -126,7 +126,7 @@ export function row(message, {kind, path, now, opened, toggle, buttons, isGone, 
         ? h("p", {class: "text body whole", dir: "auto", tabindex: 0}, opened.text)
         : message.size === 0
           ? h("p", {class: "empty"}, "(empty)")
-          : h("p", {class: "text body", dir: "auto"}, message.text, cut && "…"),
+          : h("p", {class: "text body", dir: "auto"}, call ?? [message.text, cut && "…"]),
       h(
         "p",
         {class: "about facts-line"},

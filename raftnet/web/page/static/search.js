@@ -51,14 +51,14 @@ export function search(redraw, queues) {
     redraw();
   }
 
-  const item = ([key, {queue, id, task, state, text, last}]) =>
+  const item = ([key, {queue, id, task, state, text, call, last}]) =>
     h(
       "li",
       {key},
       h("a", {href: address(queue, `jobs/${id}`)}, `#${id}`, task && [" ", name(task)]),
       [" ", h("b", {}, state), " in ", name(queue.name)],
       last?.failed && state !== "waiting" && h("p", {dir: "auto"}, visible(last.reason)),
-      h("code", {dir: "auto"}, visible(text.slice(0, 200))),
+      h("code", {dir: "auto"}, visible((call ?? text).slice(0, 200))),
     );
 
   return {
