@@ -45,6 +45,7 @@ from raftnet.tasks.running.hooks import Hook
 from raftnet.tasks.running.run import Run, active
 from raftnet.tasks.runningjob import RunningJob
 from raftnet.tasks.serialization.signatures import Signature
+from raftnet.tasks.serialization.taggedsignature import TaggedSignature
 from raftnet.tasks.task import AsyncTask, BaseTask, Task, checked_options
 
 if TYPE_CHECKING:
@@ -84,13 +85,14 @@ class App(Application):
     `headers`: a function whose result is added to the headers of each enqueued call.
     `on_commit`: an enqueue inside a Django transaction takes effect only if and when that commits.
     `qualified_names`: the default name of a task includes its module.
+    `typed`: if false, annotations are ignored, and values such as UUIDs are sent with their class.
     """
 
     def __init__(self, name: str = "default", servers: list[str] | str | Endpoint | None = None,
                  timeout_s: Time | None = None, *, secret: SecretFiles = None,
                  around: Iterable[Hook] = (), defaults: Mapping[str, Any] | None = None,
                  headers: Source | None = None, on_commit: bool = False,
-                 qualified_names: bool = False) -> None:
+                 qualified_names: bool = False, typed: bool = True) -> None:
         queue_name(name)
         if headers is not None and (not callable(headers) or is_async(headers)):
             raise TypeError(f"headers must be a plain function that returns a dict of strings, not "
@@ -102,6 +104,9 @@ class App(Application):
         self.headers = headers
         self._on_commit = on_commit
         self._qualified_names = qualified_names
+        self._signature_class = Signature
+        if not typed:
+            self._signature_class = TaggedSignature
         # The module that creates the app. Pickle looks for the app there (see `__reduce__`).
         self.__module__ = sys._getframe(1).f_globals.get("__name__", "")
 
@@ -198,7 +203,7 @@ class App(Application):
             raise MalformedError(f"two tasks are named {name}: give one of them name=, or use "
                                  "App(qualified_names=True)")
 
-        signature = Signature(function, name)
+        signature = self._signature_class(function, name)
         definition = Definition(function, signature, is_async(function), policy,
                                 options.get("on_failure"))
         task_class: type[BaseTask[..., Any]] = Task

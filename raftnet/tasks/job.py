@@ -10,7 +10,7 @@ from raftnet.client.values.times import Time
 from raftnet.tasks.connection import Connection
 from raftnet.tasks.headers import Source
 from raftnet.tasks.running.run import active
-from raftnet.tasks.serialization import values
+from raftnet.tasks.serialization import tagged, values
 from raftnet.tasks.serialization.scalars import parse_float
 from raftnet.tasks.serialization.signatures import Signature
 from raftnet.tasks.workflows import events
@@ -73,7 +73,7 @@ class TaskJob(Generic[Result_co]):
     def progress(self) -> JobProgress:
         """Return the attempt and the last failure of a pending job, whether it is `running`, and
         the `value` of its newest report."""
-        return self._client_job(self._app.connection.client).progress()
+        return self._decode_progress(self._client_job(self._app.connection.client).progress())
 
     def cancel(self, *, running: bool = False) -> bool:
         """Remove the job's message. Returns False if the job has ended, or is running and `running`
@@ -84,11 +84,11 @@ class TaskJob(Generic[Result_co]):
         """Store an event for the job's `receive`, and wake the job. Returns False if the job has
         ended, already has an event with this name, or has stored that event's timeout."""
         job = self._client_job(self._app.connection.client)
-        return job.send(name, events.encode(name, value))
+        return job.send(name, events.encode(name, value, self._is_typed))
 
     async def asend(self, name: str, value: object = None) -> bool:
         """`send` for asyncio."""
-        data = events.encode(name, value)
+        data = events.encode(name, value, self._is_typed)
         return await self._app.connection.awaited(
             lambda client: self._client_job(client).send(name, data))
 
@@ -105,13 +105,19 @@ class TaskJob(Generic[Result_co]):
 
     async def aprogress(self) -> JobProgress:
         """`progress` for asyncio."""
-        return await self._app.connection.awaited(
+        progress = await self._app.connection.awaited(
             lambda client: self._client_job(client).progress())
+        return self._decode_progress(progress)
 
     async def acancel(self, *, running: bool = False) -> bool:
         """`cancel` for asyncio."""
         return await self._app.connection.awaited(
             lambda client: self._client_job(client).cancel(running=running))
+
+    @property
+    def _is_typed(self) -> bool:
+        """False if the job's task belongs to an app with typed=False."""
+        return self._signature is None or self._signature.is_typed
 
     def _client_job(self, client: Client) -> Job:
         """Return the client's own handle on this job. `client` may also be an AsyncClient."""
@@ -128,6 +134,11 @@ class TaskJob(Generic[Result_co]):
         if self._signature is None:
             return data
         return self._signature.decode_result(data)
+
+    def _decode_progress(self, progress: JobProgress) -> JobProgress:
+        if not self._is_typed:
+            progress.value = tagged.decode(progress.value, "the job's report")
+        return progress
 
     def _json_form(self) -> dict[str, Any]:
         """Return the JSON that stands for this job in an argument, a result or a step."""

@@ -18,7 +18,7 @@ from raftnet.tasks import headers
 from raftnet.tasks.calls import CALLS_LIMIT, Call, UniqueError, dumps, listed
 from raftnet.tasks.running.run import UNCOMMITTED, Run, active
 from raftnet.tasks.runningjob import RunningJob
-from raftnet.tasks.serialization import notes, values
+from raftnet.tasks.serialization import notes, tagged, values
 from raftnet.tasks.serialization.conversion import show
 from raftnet.tasks.serialization.roundtrip import HANDLES
 from raftnet.tasks.serialization.signatures import result_annotation
@@ -29,6 +29,7 @@ from raftnet.tasks.workflows.runstate import TIME, Step, enclosing_steps
 Parameters = ParamSpec("Parameters")
 Result = TypeVar("Result")
 _NOTES = "notes "       # the prefix of the entry with the details of a result that JSON loses
+_TAGGED = "tagged"      # the name of the type of each result that `App(typed=False)` has stored
 
 
 def running() -> Run:
@@ -57,6 +58,8 @@ def report(value: object) -> None:
     if run is None:
         return
     with contextlib.suppress(Exception):
+        if not run.task.signature.is_typed:
+            value = tagged.encode(value, "the report")
         data = dumps(value)
         if len(data) <= reporting.BYTES_MAX:
             run.reported = data
@@ -163,7 +166,8 @@ def _encode_result(run: Run, step: Step, name: str, annotation: Any, value: obje
     """Return the entries that store a finished step: its result, its times and any notes.
 
     Functions such as uuid4 and datetime.now have no annotation. So if such a function returns a
-    scalar or a job, the entry is `[result, name of its type]` instead of `[result]`."""
+    scalar or a job, the entry is `[result, name of its type]` instead of `[result]`. So is
+    every entry of an app with typed=False, whose results have tags instead of an annotation."""
     # A wait inside the step has raised Leaving, and the step's function has caught it. The function
     # has not done all its work, so its result must not be stored.
     if step not in run.state.running:
@@ -173,7 +177,9 @@ def _encode_result(run: Run, step: Step, name: str, annotation: Any, value: obje
         raise TaskError(f"the function of the step {name!r} is async: write `await astep(...)`")
 
     type_name = None
-    if annotation is Any:
+    if not run.task.signature.is_typed:
+        type_name = _TAGGED
+    elif annotation is Any:
         for candidate_name, candidate in _named_types().items():
             if isinstance(value, candidate):
                 type_name = candidate_name
@@ -183,7 +189,10 @@ def _encode_result(run: Run, step: Step, name: str, annotation: Any, value: obje
     subject = f"the result of the step {name!r}"
     note = notes.Note()
     try:
-        data = values.encode(value, annotation, subject, note)
+        if type_name == _TAGGED:
+            data = tagged.encode(value, subject)
+        else:
+            data = values.encode(value, annotation, subject, note)
     except TypeError as error:
         raise TaskError(str(error)) from None
     size = len(dumps(data))
@@ -202,14 +211,16 @@ def _encode_result(run: Run, step: Step, name: str, annotation: Any, value: obje
 
 def _decode_result(name: str, annotation: Any, entries: Entries, key: str) -> Any:
     """Return the result of a step from the entries that `_encode_result` has made."""
+    subject = f"the stored result of the step {name!r}"
     data, *type_names = entries[key]
+    if type_names == [_TAGGED]:
+        return tagged.decode(data, subject)
     if type_names:
         annotation = _named_types()[type_names[0]]
     note = entries.get(_NOTES + key)
     if note:
         note = notes.unpack(note)
-    return values.decode(data, annotation, f"the stored result of the step {name!r}", note,
-                         values.READING_STORED)
+    return values.decode(data, annotation, subject, note, values.READING_STORED)
 
 
 def _named_types() -> dict[str, Any]:

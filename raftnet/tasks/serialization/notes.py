@@ -31,6 +31,10 @@ from raftnet.tasks.serialization.scalars import in_zone
 
 Note = dict[str, Any]
 FIELD = "raftnet_notes"         # the field of a message or an event that has the notes
+# The whole note of a call or event whose JSON has tags (`tagged.py`). It is sent as a bare word,
+# which release 0.2.0 refuses. It would ignore an unknown key, and take the tags for dicts.
+TAGGED: Note = {"tagged": True}
+_PACKED_TAGGED = "tagged"
 # A note is compressed if the length of its JSON is between these limits.
 _UNCOMPRESSED_BYTES_MAX = 512
 _UNPACKED_BYTES_MAX = 16 << 20
@@ -310,6 +314,8 @@ def pack(note: Note) -> Note | str:
 
     A note counts towards the size limit of its message, so a long one leaves less for the value.
     """
+    if note == TAGGED:
+        return _PACKED_TAGGED
     text = json.dumps(note)
     if _UNCOMPRESSED_BYTES_MAX < len(text) < _UNPACKED_BYTES_MAX:
         return base64.b64encode(zlib.compress(text.encode())).decode()
@@ -318,6 +324,8 @@ def pack(note: Note) -> Note | str:
 
 def unpack(data: Any) -> Note:
     """Reverse `pack`. None is an empty note. Raises TypeError if the data is not a note."""
+    if data == _PACKED_TAGGED:
+        return TAGGED.copy()
     if type(data) is str:
         # After an error, the data is still a string, and is refused below.
         with contextlib.suppress(ValueError, RecursionError, zlib.error):

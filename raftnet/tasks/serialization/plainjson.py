@@ -64,6 +64,11 @@ def convert_untyped(value: Any, place: Place) -> Any:
                                "at run time; annotate its type, or convert it")
 
 
+def has_surrogate(text: str) -> bool:
+    """Return whether the text has a lone surrogate, which UTF-8 cannot encode."""
+    return not text.isascii() and _SURROGATE.search(text) is not None
+
+
 def as_builtin(value: Any, place: Place) -> Any:
     """Return the exact str, int, float, list or dict that equals the value, or None.
 

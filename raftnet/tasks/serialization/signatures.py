@@ -15,9 +15,9 @@ from inspect import Parameter
 from types import FunctionType, NoneType
 from typing import Any, NamedTuple
 
-from raftnet.tasks.serialization import converters, hints, wrappers
+from raftnet.tasks.serialization import converters, hints, tagged, wrappers
 from raftnet.tasks.serialization.conversion import Mode
-from raftnet.tasks.serialization.notes import Note
+from raftnet.tasks.serialization.notes import TAGGED, Note
 from raftnet.tasks.serialization.plainjson import convert_untyped
 from raftnet.tasks.serialization.roundtrip import HANDLES
 from raftnet.tasks.serialization.values import (
@@ -79,6 +79,8 @@ class Signature:
     Each annotation is resolved at its first use, when forward references have been defined.
     """
 
+    is_typed = True     # false in the subclass for `App(typed=False)`
+
     def __init__(self, function: abc.Callable[..., Any], name: str):
         self._function = function
         self.name = name
@@ -111,6 +113,12 @@ class Signature:
 
         Raises TypeError if they do not fit, or if equally likely plans read them differently.
         """
+        if notes == TAGGED:
+            # The sender has typed=False. Accept the call if this app could have enqueued it too.
+            sent_args, sent_kwargs = self._convert_each(tagged.decode, args, kwargs)
+            notes = {}
+            args, kwargs = self.encode_arguments(sent_args, sent_kwargs, notes)
+
         plans = self._plans(READING, len(args), *kwargs)
         notes = notes or {}
         if len(plans) == 1:
@@ -150,6 +158,15 @@ class Signature:
                 hints.check_fields(resolved, problems, skipped=HANDLES.values())
         return list(dict.fromkeys(problems))
 
+    def _convert_each(self, convert: abc.Callable[[Any, str], Any], args: abc.Sequence[Any],
+                      kwargs: abc.Mapping[str, Any]) -> Arguments:
+        """Return `convert(argument, subject)` for each argument. The subject names it in errors."""
+        new_args = [convert(value, f"argument {number} of {self.name}")
+                    for number, value in enumerate(args, start=1)]
+        new_kwargs = {keyword: convert(value, f"the argument {keyword!r} of {self.name}")
+                      for keyword, value in kwargs.items()}
+        return new_args, new_kwargs
+
     def _make_result_converter(self, mode: Mode) -> ValueConverter:
         annotation = result_annotation(self._function)
         return value_converter(annotation, f"the result of {self.name}", mode)
@@ -160,6 +177,25 @@ class Signature:
         Raises TypeError if the function cannot take the call.
         """
         signature = hints.signature_of(self._function)
+        matchings, direct = self._matchings(signature, mode, arg_count, keywords)
+        plans = []
+        for matching in matchings:
+            argument_converters = self._argument_converters(signature, mode, matching, keywords)
+            doubt = 0
+            if len(matchings) > 1:
+                doubt = self._doubt(signature, given={*matching, *keywords})
+            if matching is direct:
+                plans.append(_Plan(argument_converters, matching=None, doubt=doubt))
+            else:
+                plans.append(_Plan(argument_converters, matching=matching, doubt=doubt))
+        return sorted(plans, key=lambda plan: plan.doubt)
+
+    def _matchings(self, signature: inspect.Signature, mode: Mode, arg_count: int,
+                   keywords: abc.Sequence[str]) -> tuple[list[Matching], Matching | None]:
+        """Return all matchings of a call, and the direct one among them, if it has one.
+
+        Raises TypeError if the function cannot take the call.
+        """
         matchings = []
         errors = []
         direct = None
@@ -176,18 +212,7 @@ class Signature:
             errors.append(error)
         if not matchings:
             raise self._unfit_call_error(signature, mode, keywords, errors[-1])
-
-        plans = []
-        for matching in matchings:
-            argument_converters = self._argument_converters(signature, mode, matching, keywords)
-            doubt = 0
-            if len(matchings) > 1:
-                doubt = self._doubt(signature, given={*matching, *keywords})
-            if matching is direct:
-                plans.append(_Plan(argument_converters, matching=None, doubt=doubt))
-            else:
-                plans.append(_Plan(argument_converters, matching=matching, doubt=doubt))
-        return sorted(plans, key=lambda plan: plan.doubt)
+        return matchings, direct
 
     def _unfit_call_error(self, signature: inspect.Signature, mode: Mode,
                           keywords: abc.Sequence[str], reason: TypeError) -> TypeError:

@@ -19,7 +19,7 @@ import json
 from typing import Any, NamedTuple
 
 from raftnet.tasks.calls import Operation, dumps
-from raftnet.tasks.serialization import notes, scalars, values
+from raftnet.tasks.serialization import notes, scalars, tagged, values
 from raftnet.tasks.workflows.checkpoints import (
     DELAY_MAX_S,
     RENEW_S,
@@ -211,12 +211,17 @@ class Inbox:
 # --- the JSON of an event
 
 
-def encode(name: str, value: object) -> bytes:
+def encode(name: str, value: object, is_typed: bool = True) -> bytes:
     """Return the JSON of an event. Raises TypeError.
 
     If JSON loses something of the value, a note carries that (serialization/notes.py). Both then
     go into an *envelope*: `{"value": ..., "raftnet_notes": ...}`."""
-    data, note = values.encode_by_class(value, f"the event {name!r:.100}")
+    subject = f"the event {name!r:.100}"
+    if is_typed:
+        data, note = values.encode_by_class(value, subject)
+    else:
+        note = {}
+        data = tagged.encode(value, subject, note)
     if note or _is_envelope(data):      # a value that looks like an envelope needs a real one
         return dumps({"value": data, notes.FIELD: notes.pack(note)})
     return dumps(data)
@@ -224,12 +229,19 @@ def encode(name: str, value: object) -> bytes:
 
 def decode(name: str, entry: dict[str, Any], annotation: Any) -> Any:
     """Return the value of a received event. Raises TaskError."""
+    subject = f"the event {name!r}"
     try:
         data = entry["value"]
         if "text" in entry:     # the original JSON, with the exact digits of its numbers
             data = scalars.loads(entry["text"])
         note = notes.unpack(entry.get(notes.FIELD))
-        return values.decode(data, annotation, f"the event {name!r}", note, values.READING_STORED)
+        if note == notes.TAGGED:
+            value = tagged.decode(data, subject)
+            if annotation is Any:
+                return value
+            # `receive` names a type, so convert the value as if a typed app had sent it.
+            data, note = values.encode_by_class(value, subject)
+        return values.decode(data, annotation, subject, note, values.READING_STORED)
     except TypeError as error:
         raise TaskError(str(error)) from None
 
