@@ -38,7 +38,7 @@ from raftnet.tasks.connection import Connection
 from raftnet.tasks.delivery.deployment import Deployment, Rule
 from raftnet.tasks.headers import Source
 from raftnet.tasks.job import TaskJob, apps
-from raftnet.tasks.policies import PolicyOptions, policy_of
+from raftnet.tasks.policies import PolicyOptions, policy_of, retry_conflict
 from raftnet.tasks.running import builtin, surroundings
 from raftnet.tasks.running.definition import Definition, is_async
 from raftnet.tasks.running.hooks import Hook
@@ -111,8 +111,11 @@ class App(Application):
         self.__module__ = sys._getframe(1).f_globals.get("__name__", "")
 
         self._defaults = dict(defaults or {})
-        _, default_call_options = _split_options(self._defaults, "defaults")
+        default_policy, default_call_options = _split_options(self._defaults, "defaults")
         self._call_options = {"queue": name, "keep": _KEEP_S} | default_call_options
+
+        self._retry_conflicts: list[str] = []       # warnings, which `deploy` logs
+        self._note_retry_conflict(self._defaults, default_policy, "defaults")
 
         self._has_own_cluster = servers is not None or secret is not None
         self._own = Connection(lambda: Client(servers, timeout_s, secret=secret))
@@ -197,7 +200,8 @@ class App(Application):
         if function is None:        # `@app.task(...)`, so return the actual decorator
             return functools.partial(self.task, name=name, **options)
         name = _checked_name(function, name, self._qualified_names)
-        options = self._defaults | options
+        own_options = options
+        options = self._defaults | own_options
         policy, call_options = _split_options(options, name)
         if name in self._definitions:
             raise MalformedError(f"two tasks are named {name}: give one of them name=, or use "
@@ -215,7 +219,13 @@ class App(Application):
         self._definitions[name] = definition
         self._task_queues.add(queue)
         self._deployment.note_task(name, queue, policy)
+        self._note_retry_conflict(own_options, policy, f"task {name}")
         return task
+
+    def _note_retry_conflict(self, own: Mapping[str, Any], policy: Policy, owner: str) -> None:
+        conflict = retry_conflict(own, policy, owner)
+        if conflict is not None:
+            self._retry_conflicts.append(conflict)
 
     def configure(self, queue: str | None = None, /, **settings: int | Time) -> None:
         """Declare a queue of the app (default: its own), with settings of Queue.configure. A pool
@@ -333,6 +343,8 @@ class App(Application):
         self._given = Connection(lambda: client)
 
     def deploy(self) -> None:
+        for conflict in self._retry_conflicts:
+            self.connection.warn_once(conflict)
         for name, task in self._definitions.items():
             for problem in task.signature.unresolved():
                 self.connection.warn_once(

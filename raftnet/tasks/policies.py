@@ -51,6 +51,23 @@ def policy_of(options: Mapping[str, Any], owner: str) -> Policy:
                   retry_on=_exception_classes(options.get("retry_on"), owner))
 
 
+def retry_conflict(own: Mapping[str, Any], policy: Policy, owner: str) -> str | None:
+    """Return a warning if one of a task's options cancels another, or else None.
+
+    `own` has the options that the task sets itself, and `policy` includes the app's defaults. Only
+    an option in `own` is reported, because a task may cancel a default on purpose."""
+    retries = own.get("retries")
+    if retries and policy.attempts is not None and policy.attempts <= retries:
+        return (f"{owner}: attempts={policy.attempts} ends a job before it has used its "
+                f"retries={retries}: set attempts={retries + 1} or attempts=None")
+    if own.get("retry_on"):
+        if policy.attempts == 1:
+            return f"{owner}: retry_on has no effect with attempts=1: set more attempts"
+        if policy.retries == 0:
+            return f"{owner}: retry_on has no effect with retries=0: set more retries"
+    return None
+
+
 def limit_of(options: Mapping[str, Any], name: str) -> float | None:
     """Return the time limit in this option, in seconds. Raises MalformedError."""
     if options.get(name) is None:

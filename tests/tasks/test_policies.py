@@ -57,6 +57,34 @@ class Retries(AppCase):
         self.assertEqual(self.app.client.queue("shop/all.dead").size().messages, 3)
         self.assertEqual(list(self.app.client.kv), [])
 
+    def deploy(self, defaults, options):
+        app = App("shop", defaults=defaults)
+        app.task(name="mail", **options)(lambda: None)
+        app.attach(self.client)
+        app.deploy()
+
+    def test_a_pool_warns_of_retries_that_another_option_cancels(self):
+        for defaults, options, text in (
+                ({"attempts": 1}, {"retries": 3}, "mail: attempts=1 .*retries=3: .*attempts=4"),
+                ({}, {"attempts": 2, "retries": 2}, "task mail: attempts=2 .*retries=2"),
+                ({"attempts": 1, "retries": 3}, {}, "defaults: attempts=1 .*retries=3"),
+                ({"attempts": 1}, {"retry_on": OSError}, "task mail: retry_on .*attempts=1"),
+                ({"retries": 0}, {"retry_on": OSError}, "task mail: retry_on .*retries=0")):
+            with self.subTest(text), self.assertLogs("raftnet") as logs:
+                self.deploy(defaults, options)
+                self.assertEqual(len(logs.output), 1)
+                self.assertRegex(logs.output[0], text)
+
+    def test_a_task_may_cancel_a_default_without_a_warning(self):
+        for defaults, options in (({"retries": 3}, {"attempts": 1}),
+                                  ({"retry_on": OSError}, {"retries": 0}),
+                                  ({"retries": 0}, {"retries": 3, "retry_on": OSError}),
+                                  ({"attempts": 1}, {"retries": 3, "attempts": 4}),
+                                  ({"attempts": 1}, {"retries": 3, "attempts": None}),
+                                  ({"attempts": 1}, {"retries": 0})):
+            with self.subTest(options=options), self.assertNoLogs("raftnet"):
+                self.deploy(defaults, options)
+
     def test_invalid_options_are_named(self):
         for name, value in (("attempts", 0), ("attempts", True), ("retry_on", OSError()),
                             ("retry_on", [int]), ("backoff", "31d"), ("backoff", True),
