@@ -20,7 +20,8 @@ from tests.documents import blocks
 from tools.processes import ROOT
 
 # The only packages that may be missing. `project` and `shop` are the reader's Django project.
-THIRD_PARTY = ("boto3", "celery", "django", "fastapi", "flask", "httpx", "PIL", "project", "shop")
+THIRD_PARTY = ("boto3", "celery", "django", "fastapi", "flask", "httpx", "PIL", "project", "shop",
+               "sqlalchemy")
 _CONFIG = f"""\
 [mypy]
 mypy_path = {ROOT}
