@@ -361,6 +361,9 @@ class Watching(Outages):
                     self._list_again()
                 else:
                     self._turn(end)
+            except NoAnswerError:
+                if not end <= clock() < self._deadline:     # else only this wait is over
+                    raise
             except RefusedError as error:
                 if self._client is None:
                     raise

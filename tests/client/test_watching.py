@@ -12,6 +12,7 @@ import threading
 import time
 import unittest
 from pathlib import Path
+from unittest import mock
 
 from raftnet.cli import commandline
 from raftnet.client import Client, watching
@@ -193,6 +194,17 @@ class AgainstNodes(NodesCase):
                          ((other, Watch(False, KEY, 0, b"k")),
                           (other, Watch(False, KEY, 600, b"k"))))
         self.assertEqual(events.index, 700)
+
+    def test_a_wait_that_ends_between_two_steps_is_no_error(self):
+        self.answers[self.leader].append(self.event(3, put(3, 1)))
+        events = self.watch(KEY, b"k")
+        next(events)
+        self.answers[self.leader].append(self.event(4, put(4, 2)))
+        # The watch sees time left, and then the link sees none.
+        times = itertools.chain([0.0, 0.0], itertools.repeat(1.0))
+        with mock.patch.object(watching, "clock", lambda: next(times)):
+            self.assertIsNone(events.take(0.001))
+        self.assertEqual(next(events).version, 2)
 
     def test_a_connection_that_ends(self):
         leader = self.leader
