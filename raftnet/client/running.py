@@ -1,12 +1,42 @@
-"""Runs an operation of calls/ that is not part of the public library, for cli/, web/ and tasks/."""
+"""Runs an operation of calls/ that is not part of the public library, for raftnet's own code."""
 
+import functools
 from collections.abc import Callable
 from typing import Any
 
+from raftnet.client.blocking.stopping import Stop
+from raftnet.client.calls import leases
 from raftnet.client.calls.state import CallerState
-from raftnet.client.calls.steps import Operation
+from raftnet.client.calls.steps import Operation, Question
+from raftnet.client.client import Client
+from raftnet.client.queue import Queue
+from raftnet.client.values.checks import key_name
+from raftnet.client.values.receipts import LeasedMessage
+from raftnet.wire.frames import Kind
+from raftnet.wire.watches import WatchWhat, encode_watch
+
+_LEASE_WAIT_S = 20.0        # the longest wait that protocol.md recommends
 
 
 def perform(client: Any, call: Callable[[CallerState], Operation[Any]]) -> Any:
     """Return the operation's result. With an AsyncClient, return an awaitable."""
     return client._perform(call(client._caller))
+
+
+def lease_until_stopped(queue: Queue, lease_s: float, count: int,
+                        stop: Stop) -> list[LeasedMessage]:
+    """Like Queue.lease with a long wait, but another thread can end the wait without leaving a
+    message leased to nobody. Returns [] if no message has arrived."""
+    client = queue._client
+    lease = leases.lease_once(client._caller, queue._name, lease_s, count, _LEASE_WAIT_S, None)
+    return client._perform(lease, functools.partial(client._send, stop=stop))
+
+
+def wait_for_new_key(client: Client, key: bytes, wait_s: float) -> bytes | None:
+    """Return a key's value as soon as the key exists, or None if it is not known after `wait_s`.
+
+    This is much cheaper than Client.watch. It needs no connection of its own, and the node does not
+    confirm that it is still the leader. So the value of an older key may be stale."""
+    watch = encode_watch(local=True, what=WatchWhat.KEY, from_index=0, name=key_name(key))
+    return client._perform(Question(Kind.WATCH, watch, Kind.WATCH_EVENT,
+                                    lambda _caller, value: value, wait_s=wait_s))
