@@ -73,6 +73,13 @@ SQS_MOVES = KeyFamily("/sqs-moves", "", Protection.NEVER)
 DECLARED_SCHEDULES = KeyFamily("/schedules", "", Protection.NEVER)
 RUNTIME_SCHEDULE = KeyFamily("/set/", _DIGEST, Protection.NEVER)
 
+# The keys of Celery's transport and result backend. Their owner is "celery", after any prefix.
+CELERY_RESULT = KeyFamily("/task-meta/", ".+", Protection.NEVER)
+CELERY_GROUP = KeyFamily("/group-meta/", ".+", Protection.NEVER)
+CELERY_CHORD = KeyFamily("/chord-state/", ".+", Protection.ALWAYS)
+CELERY_REVOKED = KeyFamily("/revoked-tasks/", ".+", Protection.ALWAYS)
+CELERY_BINDING = KeyFamily("/exchange-bindings/", ".+", Protection.NEVER)
+
 # Collected from the definitions above, so that a new family cannot be forgotten.
 FAMILIES = [value for value in globals().values() if isinstance(value, KeyFamily)]
 

@@ -27,7 +27,7 @@ TOP_LEVEL = {"README.md", "protocol.md", "pyproject.toml", "node.py", "mqclient.
 UNMARKED = "tests/tools/delayed_bench.py"       # a long test, named in .ruff.toml
 # These use the client through its public attributes only.
 CLIENT_USERS = ("raftnet.cli.", "raftnet.web.", "raftnet.report.", "raftnet.zatt.",
-                "raftnet.tasks.")
+                "raftnet.tasks.", "raftnet.celery.")
 
 # The only imports that may point up and close a cycle; none runs when its module is imported. The
 # executor holds the parts that it calls, a message knows its client, and `raftnet` offers the names
@@ -146,6 +146,7 @@ FLOORS = {
     "raftnet.tasks.running": _RUNNING,
     "raftnet.tasks.integrations": _RUNNING,
     "raftnet.tasks.testing.memory": _CLIENT | _MACHINE,
+    "raftnet.celery": {"raftnet.celery"} | _CLIENT,
     "raftnet.report": _REPORT,
     "raftnet.cli": {"raftnet.cli"} | _REPORT,
     "raftnet.cli.supervision": {"raftnet.cli.supervision", "raftnet.server.childprocess"} | _CLIENT,
@@ -174,6 +175,8 @@ ABOVE_THEIR_PART = {"raftnet.wire": "raftnet.wire.text",
 _DJANGO = {"django", "django_tasks"}
 THIRD_PARTY = {"raftnet.tasks.django": _DJANGO | {"asgiref"},
                "raftnet.tasks.integrations": _DJANGO | {"asgiref", "opentelemetry", "sentry_sdk"},
+               "raftnet.celery": {"celery", "kombu"},
+               "tests.celery": {"celery", "kombu", "pytest"},
                "tests.conftest": {"pytest"},
                "tests.tasks.djangoshop": _DJANGO, "tests.tasks.combined": _DJANGO,
                "tests.tasks.databasetasks": {"django", "sqlalchemy"},

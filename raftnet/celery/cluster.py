@@ -1,0 +1,96 @@
+"""The cluster that a URL and Celery's transport options describe, and its names for things."""
+
+import functools
+from collections.abc import Mapping, Sequence
+from typing import Any, NamedTuple
+
+from celery.exceptions import ImproperlyConfigured
+
+from raftnet.client import Client, MalformedError
+from raftnet.config import MachineConfig
+
+SCHEME = "raftnet://"
+TTL_S_MAX = MachineConfig().ttl_ms_max / 1000
+_DEFAULT_LEASE_S = 30
+_DEFAULT_TIMEOUT_S = 5      # with Celery's retries, a publish fails before a web server's usual 30 s
+_OPTION_S_MAX = 3600
+
+
+class Cluster(NamedTuple):
+    """A client, with the options that apply to it."""
+
+    client: Client
+    prefix: str                 # the start of the name of every queue and key
+    lease_s: float
+    has_redis_priorities: bool  # 0 is the highest priority
+
+    @property
+    def key_owner(self) -> str:
+        """The owner of Celery's reserved keys. Having one owner keeps them on one shard."""
+        return f"{self.prefix}celery"
+
+    def queue_name(self, celery_name: str) -> str:
+        """Return raftnet's name for one of Celery's queues."""
+        return self.prefix + celery_name
+
+
+def cluster_of(url: str, options: Mapping[str, Any]) -> Cluster:
+    """Return the cluster at a URL, without connecting to it. Raises ImproperlyConfigured."""
+    prefix = options.get("global_keyprefix") or ""
+    if not isinstance(prefix, str):
+        raise ImproperlyConfigured(
+            f"raftnet: the transport option global_keyprefix must be a string, not {prefix!r}")
+    timeout_s = _seconds(options, "timeout_s", _DEFAULT_TIMEOUT_S)
+    return Cluster(client=_shared_client(url, timeout_s),
+                   prefix=prefix,
+                   lease_s=_seconds(options, "lease_s", _DEFAULT_LEASE_S),
+                   has_redis_priorities=bool(options.get("redis_priorities")))
+
+
+def check_single_url(urls: Sequence[str]) -> None:
+    """Refuse a list of alternative URLs. kombu loses their ports and tokens when it switches."""
+    if len(urls) > 1:
+        raise ImproperlyConfigured("raftnet: the broker must have one URL; list the nodes in it "
+                                   f"with commas, as in {SCHEME}HOST:PORT,HOST:PORT")
+
+
+def has_addresses(url: str) -> bool:
+    """Return whether this is a URL of raftnet other than the bare `raftnet://`."""
+    if not url.startswith(SCHEME):
+        return False
+    return bool(url.removeprefix(SCHEME).strip("/"))
+
+
+def split_token(url: str) -> tuple[str, str]:
+    """Return the URL with ** in place of its token, and the token, which may be empty."""
+    token, _, addresses = url.removeprefix(SCHEME).rpartition("@")
+    if not token:
+        return url, ""
+    return f"{SCHEME}**@{addresses}", token
+
+
+def with_token(url: str, token: str | None) -> str:
+    """Undo `split_token`."""
+    return url.replace(f"{SCHEME}**@", f"{SCHEME}{token}@")
+
+
+def _seconds(options: Mapping[str, Any], name: str, default: float) -> float:
+    seconds = options.get(name, default)
+    if not isinstance(seconds, int | float) or not 1 <= seconds <= _OPTION_S_MAX:
+        raise ImproperlyConfigured(f"raftnet: the transport option {name} must be a number of "
+                                   f"seconds from 1 to {_OPTION_S_MAX}, not {seconds!r}")
+    return seconds
+
+
+@functools.cache
+def _shared_client(url: str, timeout_s: float) -> Client:
+    """Celery creates many connections and backends. One client serves all threads and forks."""
+    servers = None      # the client reads the environment
+    if "@" in url:
+        servers = url
+    elif has_addresses(url):
+        servers = url.removeprefix(SCHEME).rstrip("/")
+    try:
+        return Client(servers, timeout_s=timeout_s)
+    except MalformedError as error:
+        raise ImproperlyConfigured(f"raftnet: {error}") from None

@@ -1,0 +1,42 @@
+"""Tells which part of a Celery worker, if any, is running this code."""
+
+import os
+from typing import Any
+
+from celery import current_app, signals
+
+DRIVER_TYPE = "raftnet"
+
+_main_pid: int | None = None        # of the worker; the forks of its pool inherit this
+
+
+def is_in_task() -> bool:
+    """Return whether a worker is running a task in this thread."""
+    return current_app.current_worker_task is not None
+
+
+def is_main_process() -> bool:
+    """Return whether this is a worker's main process, outside any task."""
+    return _main_pid == os.getpid() and not is_in_task()
+
+
+def must_outlast_outages() -> bool:
+    """Return whether a request must be repeated until the cluster answers.
+
+    In a worker, an error would lose a result or the rest of a chain. The main process gives up when
+    it is told to stop. Other programs, such as a web server, must not hang."""
+    if is_main_process():
+        from celery.worker import state  # producers do not need the worker's modules
+
+        return state.should_stop is None and state.should_terminate is None
+    return _main_pid is not None or is_in_task()
+
+
+@signals.worker_init.connect
+def _on_worker_init(**_arguments: Any) -> None:
+    from celery.worker.consumer.mingle import Mingle
+
+    global _main_pid
+    _main_pid = os.getpid()
+    # Mingle is the step in which a new worker asks the others which tasks are revoked.
+    Mingle.compatible_transports.add(DRIVER_TYPE)
