@@ -1,0 +1,16 @@
+"""raftnet as Celery's broker and result backend. docs/celery.md is the manual.
+
+After this package is imported, `raftnet://` works as `broker_url` and as `result_backend`. Nothing
+else in raftnet imports it.
+"""
+
+from celery.app.backends import BACKEND_ALIASES
+from kombu.transport import TRANSPORT_ALIASES
+
+from raftnet.celery.backend import Backend
+from raftnet.celery.transport import Transport
+
+__all__ = ["Backend", "Transport"]
+
+TRANSPORT_ALIASES["raftnet"] = "raftnet.celery:Transport"
+BACKEND_ALIASES["raftnet"] = "raftnet.celery:Backend"
