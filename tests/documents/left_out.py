@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from tests.documents.blocks import Block
 
 DOCUMENTS = {
+    "celery.md": "needs Celery: celery/long_manual.py runs it",
     "containers.md": "tests/deploy/long_pods.py runs it, but for `docker build` and `docker run`",
     "demonstration.md": "tests/tools/test_demo.py plays the same",
     "django.md": "needs Django: tasks/long_django.py and systems/long_frameworks.py run it",

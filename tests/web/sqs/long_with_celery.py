@@ -26,8 +26,10 @@ PREFIX = "shop-"
 # A second module: the settings that the manual gives for a token's prefix, and more tasks.
 SHOP = f"""
 import os, time
-from tasks import add, app, client
+from raftnet import Client
+from tasks import add, app
 
+client = Client()
 app.conf.broker_transport_options["queue_name_prefix"] = "{PREFIX}"
 app.conf.result_backend_transport_options = {{"global_keyprefix": "{PREFIX}"}}
 
@@ -175,7 +177,7 @@ class Secured(ProjectCase):
     def test_a_result_is_a_key_until_it_is_forgotten(self):
         sent = self.shop.add.delay("é", "\0")
         self.assertEqual(self.result(sent), "é\0")
-        key = f"{PREFIX}celery-task-meta-{sent.id}"
+        key = f"{PREFIX}celery/task-meta/{sent.id}"
         self.assertIn(b'"SUCCESS"', self.client.kv_get(key).value)
         sent.forget()
         self.assertIsNone(self.client.kv_get(key))
@@ -183,7 +185,7 @@ class Secured(ProjectCase):
     def test_a_result_expires(self):
         lasting = self.shop.add.delay(1, 1)
         self.result(lasting)
-        self.assertTrue(self.client.kv_get(f"{PREFIX}celery-task-meta-{lasting.id}").expires_ms)
+        self.assertTrue(self.client.kv_get(f"{PREFIX}celery/task-meta/{lasting.id}").expires_ms)
         app = self.shop.app
         type(app.backend)(app, expires=0.2).mark_as_done("brief", 1)
         wait_until(lambda: app.AsyncResult("brief").state == "PENDING", LIMIT_S, "it has expired")
