@@ -195,17 +195,6 @@ class AgainstNodes(NodesCase):
                           (other, Watch(False, KEY, 600, b"k"))))
         self.assertEqual(events.index, 700)
 
-    def test_a_wait_that_ends_between_two_steps_is_no_error(self):
-        self.answers[self.leader].append(self.event(3, put(3, 1)))
-        events = self.watch(KEY, b"k")
-        next(events)
-        self.answers[self.leader].append(self.event(4, put(4, 2)))
-        # The watch sees time left, and then the link sees none.
-        times = itertools.chain([0.0, 0.0], itertools.repeat(1.0))
-        with mock.patch.object(watching, "clock", lambda: next(times)):
-            self.assertIsNone(events.take(0.001))
-        self.assertEqual(next(events).version, 2)
-
     def test_a_connection_that_ends(self):
         leader = self.leader
         self.answers[leader] += [self.event(3), self.event(8, put(8, 2))]
@@ -280,6 +269,21 @@ class AgainstNodes(NodesCase):
         events = self.watch(KEY, b"k", 2, self.other.address)
         self.assertEqual(next(events).index, 3)
         self.assertEqual(self.asked, [(self.other, Watch(True, KEY, 2, b"k"))])
+
+
+class BlockingWaits(NodesCase):
+    """The blocking client checks the time itself."""
+
+    def test_a_wait_that_ends_between_two_steps_is_no_error(self):
+        self.answers[self.leader].append(self.event(3, put(3, 1)))
+        events = self.watch(KEY, b"k")
+        next(events)
+        self.answers[self.leader].append(self.event(4, put(4, 2)))
+        # The watch sees time left, and then the link sees none.
+        times = itertools.chain([0.0, 0.0], itertools.repeat(1.0))
+        with mock.patch.object(watching, "clock", lambda: next(times)):
+            self.assertIsNone(events.take(0.001))
+        self.assertEqual(next(events).version, 2)
 
 
 class CommandLine(NodesCase):
