@@ -14,7 +14,6 @@ import shutil
 import signal
 import subprocess
 import sys
-import tarfile
 import tempfile
 import time
 from collections.abc import Iterator
@@ -44,8 +43,8 @@ _NAME_CHECK = re.compile(r"if not [\w.]+\.result_backend\.startswith\(.*redis.*\
 def unpack(sdist: Path, folder: Path) -> Path:
     """Unpack Celery's source, and remove its tests' checks of the backend's name. Returns the
     source's directory."""
-    with tarfile.open(sdist) as archive:
-        archive.extractall(folder, filter="data")
+    subprocess.run(["tar", "--extract", "--no-same-owner", "--file", sdist, "--directory", folder],
+                   check=True)
     source = folder / sdist.name.removesuffix(".tar.gz")
     for name in FILES:
         path = source / name
