@@ -4,13 +4,17 @@ After this package is imported, `raftnet://` works as `broker_url` and as `resul
 else in raftnet imports it.
 """
 
-from celery.app.backends import BACKEND_ALIASES
-from kombu.transport import TRANSPORT_ALIASES
+import importlib.util
 
-from raftnet.celery.backend import Backend
-from raftnet.celery.transport import Transport
+# Tools such as unittest's discovery import every package, also where Celery is not installed.
+if importlib.util.find_spec("celery") is not None:
+    from celery.app.backends import BACKEND_ALIASES
+    from kombu.transport import TRANSPORT_ALIASES
 
-__all__ = ["Backend", "Transport"]
+    from raftnet.celery.backend import Backend
+    from raftnet.celery.transport import Transport
 
-TRANSPORT_ALIASES["raftnet"] = "raftnet.celery:Transport"
-BACKEND_ALIASES["raftnet"] = "raftnet.celery:Backend"
+    __all__ = ["Backend", "Transport"]
+
+    TRANSPORT_ALIASES["raftnet"] = "raftnet.celery:Transport"
+    BACKEND_ALIASES["raftnet"] = "raftnet.celery:Backend"

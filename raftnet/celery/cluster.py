@@ -12,7 +12,7 @@ from raftnet.config import MachineConfig
 SCHEME = "raftnet://"
 TTL_S_MAX = MachineConfig().ttl_ms_max / 1000
 _DEFAULT_LEASE_S = 30
-_DEFAULT_TIMEOUT_S = 5      # with Celery's retries, a publish fails before a web server's usual 30 s
+_DEFAULT_TIMEOUT_S = 5      # with Celery's retries, a publish fails within a web server's 30 s
 _OPTION_S_MAX = 3600
 
 
