@@ -11,7 +11,8 @@ from raftnet.wire.reservedkeys import FAMILIES, ZATT_PREFIX, Protection
 PACKAGE = Path(__file__).resolve().parents[2] / "raftnet"
 WORDS = {Protection.NEVER: "no", Protection.ALWAYS: "always",
          Protection.WHILE_NEEDED: "while needed"}
-EXAMPLES = {"QUEUE": "q", "APP": "q", "ID": "1", "held/RANDOM": "held/" + "f" * 20,
+EXAMPLES = {"QUEUE": "q", "APP": "q", "celery/": "q/", "ID": "1",
+            "held/RANDOM": "held/" + "f" * 20,
             "RANDOM": "f" * 8, "HASH": "f" * 8, "DIGEST": "d" * 18, "NAME": "colour"}
 ANY_FOLDER = "|".join(re.escape(family.folder) for family in FAMILIES)
 # A literal starts with a folder if it is joined to the name of a queue.
