@@ -26,6 +26,8 @@ WORKERS = 2
 CONCURRENCY = 2
 PREFETCH_MULTIPLIER = 4
 LONG_TASK_LEASES = 10
+FAULTS_END_AT = 0.7     # of the tasks
+GATED_FROM = 0.9        # of the chords; these cannot end before the outage has begun
 
 
 class CrashTest:
@@ -39,13 +41,14 @@ class CrashTest:
 
     def run(self):
         chords = self.arguments.tasks // (CHORD_SIZE + 1)
-        results = [self.publish_chord(number) for number in range(chords)]
+        results = [self.publish_chord(number, chords) for number in range(chords)]
         self.workers = [self.start_worker() for _ in range(WORKERS)]
         faults = [self.kill_leader, self.kill_worker] * self.arguments.kills
         self.chance.shuffle(faults)
         faults.append(self.lose_quorum)
         for place, fault in enumerate(faults, 1):
-            self.project.wait_for_notes(self.arguments.tasks * place // (len(faults) + 2))
+            share = FAULTS_END_AT * place / len(faults)
+            self.project.wait_for_notes(int(share * self.arguments.tasks))
             fault()
 
         runs_before = len(self.project.notes())
@@ -60,8 +63,11 @@ class CrashTest:
         self.check_repeats(runs, chords)
         self.check_long_task()
 
-    def publish_chord(self, number):
-        members = [shop.record.si(f"{number}.{place}") for place in range(CHORD_SIZE)]
+    def publish_chord(self, number, chords):
+        gate = None
+        if number >= GATED_FROM * chords:
+            gate = "outage"
+        members = [shop.record.si(f"{number}.{place}", gate) for place in range(CHORD_SIZE)]
         return chord(members, shop.record_body.s(f"{number}.body")).delay()
 
     def start_worker(self):
@@ -84,6 +90,7 @@ class CrashTest:
         wait_until(lambda: len(replies(limit=WORKERS)) == WORKERS, LIMIT_S, "all workers are up")
         for node in self.chance.sample(self.cluster.nodes, 2):
             node.kill()
+        self.project.open_gate("outage")
         time.sleep(self.arguments.outage)
         self.cluster.start()
 

@@ -47,6 +47,11 @@ def file_beside_notes(name):
     return Path(current_app.conf.shop_notes).with_name(name)
 
 
+def wait_for_gate(gate):
+    while gate and not file_beside_notes(gate).exists():
+        time.sleep(POLL_S)
+
+
 def is_first_time(name):
     try:
         file_beside_notes(name).touch(exist_ok=False)
@@ -84,8 +89,7 @@ def large(size):
 def note(text, gate=None):
     """Record a run. With `gate`, then wait until a file of that name exists."""
     write_note(text)
-    while gate and not file_beside_notes(gate).exists():
-        time.sleep(POLL_S)
+    wait_for_gate(gate)
     return text
 
 
@@ -106,8 +110,9 @@ def _record_run(name):
 
 
 @shared_task(name="record")
-def record(name):
+def record(name, gate):
     _record_run(name)
+    wait_for_gate(gate)
     return name
 
 
