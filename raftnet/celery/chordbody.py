@@ -1,4 +1,4 @@
-"""What a chord's last member does: it collects the members' values, and starts or fails the body.
+"""Collects the values of a chord's members when the last one ends, and starts or fails the body.
 
 The chord must not hang if this process dies. A worker does not run a task again once its success
 is stored, so the body is published first. But the body may read that result, so the cluster holds

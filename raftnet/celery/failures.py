@@ -1,4 +1,4 @@
-"""What happens when a request fails: it is repeated, or its caller gets an error with advice."""
+"""Retries failed requests, or turns them into errors with advice."""
 
 import contextlib
 import logging
