@@ -1,13 +1,14 @@
 """PackedResults: the keys of finished jobs with small results, stored without an object for each.
 
 A key is split into its stem, `QUEUE/jobs/`, and the digits of its id. The stem ends at the first
-"/jobs/", so no stem starts with another, and the keys of different stems never interleave. A block
-holds a range of one stem's keys, however far apart their ids are. Only its first deadline is among
-the store's deadlines.
+"/jobs/" that a digit follows, so the keys of different stems never interleave. A block holds a
+range of one stem's keys, however far apart their ids are. Only its first deadline is among the
+store's deadlines.
 
 Packing is not replicated state. Nodes may pack different keys, so no result may depend on it.
 """
 
+import re
 import struct
 from bisect import bisect_left
 from collections.abc import Iterator
@@ -22,7 +23,9 @@ _STAMP = struct.Struct(">QQ")       # expiry and version; big-endian, so stamps 
 _STAMP_BYTES, _VERSION_MAX = _STAMP.size, (1 << 64) - 1
 VALUE_BYTES_MAX = 255 - _STAMP_BYTES
 _BLOCK_BYTES = 700                  # of a block's own objects
+_START = b"0"                       # the lowest id
 _END = b":"                         # follows all digits
+_FOLDER_AND_ID = re.compile(RESULT_FOLDER + b"([0-9]+)")
 
 Row = tuple[bytes, bytes]           # an id, and its record: the stamp followed by the value
 
@@ -40,11 +43,13 @@ class Item:
 
 def stem_of(key: bytes, item: Item) -> bytes:
     """Return the key's stem if the item can be packed, or else b""."""
-    queue, _, id = key.partition(RESULT_FOLDER)
-    if (id.isdigit() and item.expires_ms and len(item.value) <= VALUE_BYTES_MAX
-            and item.value.startswith((DONE, FAILED))):
-        return queue + RESULT_FOLDER
-    return b""
+    is_small_result = len(item.value) <= VALUE_BYTES_MAX and item.value.startswith((DONE, FAILED))
+    if not is_small_result or not item.expires_ms:
+        return b""
+    found = _FOLDER_AND_ID.search(key)
+    if found is None or found.end() != len(key):
+        return b""
+    return key[:found.start(1)]
 
 
 def _record(item: Item) -> bytes:
@@ -151,7 +156,7 @@ class PackedResults:
     def block_of(self, key: bytes) -> Block | None:
         """Return the block whose range includes the key."""
         found = self.blocks.first_after((key,))
-        return found[1] if found and key.startswith(found[1].stem) else None
+        return found[1] if found and key >= found[1].stem + _START else None
 
     def get(self, key: bytes) -> Item | None:
         block = self.block_of(key)

@@ -16,7 +16,8 @@ from raftnet.wire.shards import ALL_SLOTS
 from tests.machine.contents.test_kv import undo
 from tests.thorough import runs
 
-STEMS = [b"q/jobs/"] * 6 + [b"/jobs/", b"q/jobs/1/jobs/", b"q/jobs/1/", b"q/jobs/0", b"q.b/jobs/"]
+STEMS = [b"q/jobs/"] * 6 + [b"/jobs/", b"q/jobs/1/jobs/", b"q/jobs/1/", b"q/jobs/0", b"q.b/jobs/",
+                            b"q/jobs/jobs/", b"q/jobs/jobs/", b"q/jobs/-/jobs/", b"q/jobs/:/jobs/"]
 VALUES = [b"done", b"done\n/1/", b"failed\nx", b"pending", b"done".ljust(239), b"done".ljust(240)]
 RESULT = b"done\n" + b"x" * 16
 
@@ -112,6 +113,14 @@ class Packed(unittest.TestCase):
         self.assertEqual((kv.expire(4, 9_999), kv.expire(5, 9_999)), (0, 4_900))
         self.assertIn(len(kv.packed.blocks), range(1, 5))
         self.assertEqual((kv.expire(6, 9_999), len(kv.packed.blocks)), (100, 0))
+
+    def test_a_queues_name_may_contain_the_folder_of_results(self):
+        kv = KeyValue()
+        for queue in b"shop", b"shop/jobs", b"shop/jobs/mail", b"shop/jobs/-", b"shop/jobs/jobs":
+            before = kv.packed.size
+            for n in range(100):
+                kv.put(b"%b/jobs/%d" % (queue, n), RESULT, 5, 1, None)
+            self.assertGreaterEqual(kv.packed.size - before, 97, queue)
 
     def test_a_lone_result_gets_no_block(self):
         kv = KeyValue()
