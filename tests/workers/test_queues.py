@@ -3,8 +3,9 @@
 import unittest
 from unittest import mock
 
-from raftnet.client.workers.core import leasing
+from raftnet.client.workers.core import fullness, leasing
 from raftnet.client.workers.pool import broker
+from raftnet.client.workers.pool.cluster import Cluster
 from tests.workers import jobs
 from tests.workers.pools import LIMIT_S, PoolCase
 
@@ -32,6 +33,46 @@ class SeveralQueues(PoolCase):
         self.client.queue("quiet").enqueue("queue")
         self.client.queue("go").enqueue_batch([""] * 5)
         self.assertIn("quiet", [self.next_seen() for _ in range(3)])
+
+
+class FullPool(PoolCase):
+    def fill_pool(self):
+        """Start a pool on the queues jobs and urgent, and occupy its only worker."""
+        self.urgent = self.client.queue("urgent")
+        self.urgent.configure(delivery_limit=1)
+        self.start_pool(queues=["jobs", "urgent"])
+        self.until(lambda: len(self.cluster.waits()) == 2, "the pool waits")
+        self.queue.enqueue("wait")
+        self.next_seen()
+
+    def test_it_stops_waiting_until_it_has_room_again(self):
+        self.fill_pool()
+        self.until(lambda: not self.urgent.describe().waiting, "the waiting lease ends")
+        self.urgent.enqueue("queue")
+        self.assertEqual(self.urgent.size().messages, 1)
+        self.client.queue("go").enqueue("")
+        self.assertEqual(self.next_seen(), "urgent")
+        self.until(lambda: self.urgent.describe().waiting, "the pool waits again")
+        self.assertEqual({record.levelname for record in self.records}, {"INFO"})
+
+    def test_a_message_that_arrives_while_the_waits_end_keeps_its_attempt(self):
+        end_waits, leased = Cluster.end_waits, []
+
+        def enqueue_and_end(cluster, queues):
+            self.urgent.enqueue("queue")
+            leased.append(self.urgent.describe().leased)
+            end_waits(cluster, queues)      # the reply with the message is never read
+
+        self.enterContext(mock.patch.object(Cluster, "end_waits", enqueue_and_end))
+        self.fill_pool()
+        self.until(lambda: self.urgent.size().messages, "the message goes back")
+        self.assertEqual((leased, self.urgent.lease(30)[0].deliveries), ([1], 1))
+
+
+class Surplus(PoolCase):
+    def setUp(self):
+        super().setUp()
+        self.enterContext(mock.patch.object(fullness, "FULL_S", LIMIT_S))
 
     def test_an_idle_pool_waits_on_each_queue_and_keeps_no_surplus(self):
         names = ["jobs", "a", "b"]

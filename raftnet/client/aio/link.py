@@ -277,6 +277,16 @@ class AsyncLink(LoopOwner, SlotPool):
 
     # --- the connection
 
+    def reconnect(self) -> None:
+        """Replace the connection, so that the node cancels the waiting requests.
+
+        All calls are sent again, so each gets CANCELLED or its stored reply, and no message is
+        lost. This does nothing while the link is searching for the leader."""
+        if self._is_ready:
+            self.search.target = self.address
+            self._drop()
+            self._start_search()
+
     def _start_search(self) -> None:
         """Find the leader in a task, then send it all calls in flight."""
         self._is_ready = False

@@ -1,4 +1,4 @@
-"""A seeded simulation of a pool: its real core and broker, and the real state machine."""
+"""A seeded simulation of pools: their real cores and brokers, and the real state machine."""
 
 from tests import folder_loader
 

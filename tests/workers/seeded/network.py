@@ -7,6 +7,7 @@ import math
 import types
 
 from raftnet.client import EntryKind
+from raftnet.client.calls import returns
 from raftnet.client.calls.steps import Command, follow, result_of
 from raftnet.client.workers.pool.combined import Combined
 from raftnet.errors import NoAnswerError
@@ -37,6 +38,7 @@ class Store(MemoryClient):
 
     def __init__(self, clock):
         self._clock, self._waiting = clock, {}
+        self.sessions = itertools.count(1)
         super().__init__()
 
     def _apply(self, _, bodies):
@@ -60,6 +62,12 @@ class Store(MemoryClient):
             self._waiting[session] = answer
         else:
             answer(reply)
+
+    def cancel_wait(self, session):
+        """Do what the leader does when the session's connection closes."""
+        if session in self._waiting:
+            self._apply(0, [requests.encode_request(requests.INTERNAL_SESSION, 1, 0,
+                                                    [commands.encode_cancel(session, 1)])])
 
     def last_delivery(self, job):
         """Return the number of a job's current delivery, or 0."""
@@ -85,7 +93,7 @@ class Network:
         self.is_lossy = False
         self._clock, self._store, self._chance = clock, store, chance
         self._latency_s = chance.choice([0.0005, 0.002, 0.03])
-        self._sessions = itertools.count(1)
+        self._leases = {}       # the queue of each lease in flight, by its session
 
     def run(self, coroutine, queues, in_pool, on_end, value=None):
         """Run one of the broker's coroutines. `in_pool` delivers each reply."""
@@ -102,6 +110,11 @@ class Network:
 
     def _happens(self, share):
         return self.is_lossy and self._chance.random() < share
+
+    def end_waits(self, queues):
+        for session, queue in self._leases.items():
+            if queue in queues and self.down_until[self.shards[queue]] <= self._clock.now:
+                self._travel([queue], self._store.cancel_wait, session)
 
     async def try_once(self, call):
         found = await self.perform(call)
@@ -123,9 +136,13 @@ class Network:
         return await _suspended(lambda answer: answer(self._store._ask(request)))
 
     async def _exchange(self, sent):
-        send = functools.partial(self._store.request, next(self._sessions).to_bytes(16), sent)
+        session = next(self._store.sessions).to_bytes(16)
+        if returns.takes(sent[0]):
+            self._leases[session] = returns.queue_of(sent[0])
+        send = functools.partial(self._store.request, session, sent)
         reply = await _suspended(send)
         while self._happens(0.05):      # the reply is lost, and the session asks again
             await _suspended(lambda answer: self._clock.after(self._chance.random(), answer, None))
             reply = await _suspended(send)
+        self._leases.pop(session, None)
         return requests.decode_reply(reply)

@@ -29,6 +29,7 @@ BREAKS = [
     (Batching.add, "job.outcome is not None", "False", "settled twice"),
     (Leasing.leased, "self._reserving.remove(lease)", "pass", "leaked|are left|does not end"),
     (Leasing.refill, "consumer.empty_after != self._jobs.removed", "False", "burst does not end"),
+    (Leasing.refill, "self._end_waits()", "pass", "a full pool keeps waiting"),
     (Stopping.stop, "self.wake_at = min(self.wake_at, kill_at)", "", "outlives the grace time")]
 
 
@@ -45,7 +46,7 @@ class Seeds(unittest.TestCase):
         self.assertLessEqual(
             {"Requeue", "probe", "kill", "time limit", "the worker process crashed", "cancelled",
              "lost lease", "stopped", "stopped without a lease", "Cancel", "suspect", "extras",
-             "STALE", "DEAD_LETTERED", "the pool stopped before the job finished"},
+             "STALE", "EndWaits", "DEAD_LETTERED", "the pool stopped before the job finished"},
             run(range(runs(40, 300))).keys())
 
     def test_a_cancel_meets_a_kill_a_time_limit_and_a_requeue(self):

@@ -14,10 +14,10 @@ ERRORS = {"raise": ValueError("failed"), "retry": Retry(0), "reject": Reject("re
 class Process:
     """`running` has the jobs that it was given and has not finished."""
 
-    def __init__(self, world, jobs_max):
+    def __init__(self, world, pool, jobs_max):
         self.worker, self.running, self.is_alive = Worker(jobs_max), set(), True
         self.is_killed = self.is_retired = self._is_blocked = False
-        self._world, self._core, self._clock = world, world.core, world.clock
+        self._world, self._pool, self._core, self._clock = world, pool, pool.core, world.clock
         self._chance, self._jobs_left = world.chance, jobs_max
         self._reported_at = 0.0
 
@@ -45,7 +45,7 @@ class Process:
     def die(self):
         if self.is_alive:
             self.is_alive = False
-            self._report(lambda: self._world.on_exit(self), self._chance.choice([0.001, 0.1]))
+            self._report(lambda: self._pool.on_exit(self), self._chance.choice([0.001, 0.1]))
 
     def _soon(self, function, *arguments, within_s=0.001):
         self._clock.after(self._chance.uniform(0, within_s),
@@ -53,7 +53,7 @@ class Process:
 
     def _report(self, event, delay_s=0.0002):
         self._reported_at = max(self._reported_at, self._clock.now + delay_s)      # in order
-        self._clock.at(self._reported_at, self._world.in_pool, event)
+        self._clock.at(self._reported_at, self._pool.in_pool, event)
 
     def _name_blocker(self):
         started = [job for job in self.worker.jobs.values() if job in self.running and job.started]

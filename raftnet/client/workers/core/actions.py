@@ -55,6 +55,15 @@ class Requeue(NamedTuple):
     jobs: list[Job]
 
 
+class EndWaits(NamedTuple):
+    """End the waiting leases of these queues early.
+
+    This request has no answer. Each lease is answered as usual, and may still bring messages.
+    """
+
+    queues: list[str]
+
+
 class Extend(NamedTuple):
     """Extend the leases of jobs. Answered by `PoolCore.extended`."""
 
@@ -109,5 +118,5 @@ class Order(NamedTuple):
     cause: Cause | None = None
 
 
-Request = Lease | Settle | Requeue | Extend | Poll | Cancel | Describe
+Request = Lease | Settle | Requeue | EndWaits | Extend | Poll | Cancel | Describe
 Action = Request | Order

@@ -181,6 +181,7 @@ class PoolCore:
 
     def _start(self, worker: Worker, job: Job, now: float) -> None:
         self.jobs.move(job, SENT)
+        self.leasing.fullness.since = now
         worker.jobs[job.message.delivery] = job
         worker.jobs_left -= 1
         worker.jobs_taken += 1

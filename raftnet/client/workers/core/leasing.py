@@ -9,9 +9,9 @@ two kinds of lease:
   arrives. So an idle pool sends nothing, and still starts a new job at once.
 
 The waiting leases of different queues count on the same free slots. If several are answered
-together, the pool has a *surplus* of messages. These run next, or are requeued after SURPLUS_S.
+together, the pool has a *surplus* of messages. These run next, or are requeued within SURPLUS_S.
 The late messages of a stalled queue (see stalls.py) are never requeued, because a slow shard would
-otherwise never get its turn.
+otherwise never get its turn. A pool that stays full ends its waiting leases (see fullness.py).
 
 A *burst* is a pool that exits when there is nothing to do (`--burst`). It sends a waiting lease
 only to a queue whose limits hold ready messages back. A paused queue counts as empty.
@@ -22,7 +22,8 @@ from dataclasses import dataclass, field
 from itertools import islice
 
 from raftnet.client.values.receipts import LeasedMessage
-from raftnet.client.workers.core.actions import Action, Lease, Requeue, Settle
+from raftnet.client.workers.core.actions import Action, EndWaits, Lease, Requeue, Settle
+from raftnet.client.workers.core.fullness import Fullness
 from raftnet.client.workers.core.jobs import (
     EARLY,
     FINISHED,
@@ -38,7 +39,7 @@ from raftnet.client.workers.core.jobs import (
 from raftnet.client.workers.core.stalls import Stalls
 from raftnet.config import MachineConfig
 
-SURPLUS_S = 0.2             # how long a message without a slot is kept
+SURPLUS_S = 0.2             # the longest time for which a message without a slot is kept
 _RECHECK_S = 1.0            # how often a burst asks its empty queues again while jobs run
 _COUNT_MAX = MachineConfig().dequeue_count_max
 _REPLACING_MAX = 16         # the most queues that one acknowledgement leases from
@@ -72,6 +73,7 @@ class Leasing:
     def __init__(self, settings: Settings, jobs: Jobs, shards: Shards,
                  outbox: list[Action]) -> None:
         self.wake_at = 0.0      # when `refill` is due; an event that frees or fills slots resets it
+        self.fullness = Fullness(jobs)
         self._settings = settings
         self._jobs = jobs
         self._shards = shards
@@ -122,9 +124,19 @@ class Leasing:
             if not has_asked:
                 break
             occupied = self._occupied_slots()
+        if self.fullness.should_end_waits(capacity, now):
+            self._end_waits()
         if occupied > capacity or self._requeue_at < math.inf:
             self._requeue_surplus(capacity, now)
-        self.wake_at = min(self._stalls.wake_at, self._recheck_at, self._requeue_at)
+        self.wake_at = min(self._stalls.wake_at, self._recheck_at, self._requeue_at,
+                           self.fullness.wake_at)
+
+    def _end_waits(self) -> None:
+        if self._settings.burst:        # its waits are short, and end by themselves
+            return
+        queues = [queue for queue, consumer in self._consumers.items() if consumer.awaited]
+        if queues:
+            self._outbox.append(EndWaits(queues))
 
     def _ask_each_queue(self, capacity: int, free: int) -> bool:
         """Send at most one lease to each queue, in turn. Return whether any lease was sent."""
@@ -306,13 +318,16 @@ class Leasing:
     # --- returning the surplus
 
     def _requeue_surplus(self, capacity: int, now: float) -> None:
-        """Requeue the newest READY jobs once the pool has had a surplus for SURPLUS_S."""
+        """Requeue the newest READY jobs once the pool has had a surplus for SURPLUS_S, or has been
+        full for that long."""
         surplus = self._count_surplus(capacity)
         if surplus <= 0:
             self._requeue_at = math.inf
             return
         candidates = (job for job in reversed(self._jobs.by_state[READY])
                       if not job.is_pinned and job not in self._jobs.extras)
+        if not self._jobs.by_state[SETTLING]:       # otherwise a slot is about to be free
+            self._requeue_at = min(self._requeue_at, self.fullness.since + SURPLUS_S)
         if now >= self._requeue_at:
             self._requeue(list(islice(candidates, min(surplus, _COUNT_MAX))))
             self._requeue_at = math.inf

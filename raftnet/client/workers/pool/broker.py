@@ -6,6 +6,7 @@ files await only the cluster, so that the seeded test can run them without an ev
 
 import contextlib
 from collections.abc import Callable, Coroutine
+from functools import partial
 from typing import Any
 
 from raftnet.client.calls import leases
@@ -13,6 +14,8 @@ from raftnet.client.calls.dequeues import WAIT_PIECE_S
 from raftnet.client.calls.heldleases import lost_text
 from raftnet.client.calls.queues import describe
 from raftnet.client.calls.retrying import may_heal
+from raftnet.client.calls.state import CallerState
+from raftnet.client.calls.steps import Steps
 from raftnet.client.core.authentication import is_shut_out
 from raftnet.client.values.checks import queue_name
 from raftnet.client.values.receipts import LeasedMessage
@@ -20,6 +23,7 @@ from raftnet.client.values.statuses import is_too_old
 from raftnet.client.workers.core.actions import (
     Cancel,
     Describe,
+    EndWaits,
     Extend,
     Lease,
     Poll,
@@ -74,21 +78,14 @@ class Broker:
             return self._read_limits(request.queue)
         if isinstance(request, Extend):
             return self._extend(request)
+        if isinstance(request, EndWaits):
+            return self._end_waits(request)
         return self._requeue(request)
 
     async def _lease(self, lease: Lease) -> None:
         """Lease messages, and pass them to the core. A burst is a pool with `--burst`."""
         is_burst = self._core.settings.burst
-        wait_s: float
-        if not lease.waits:
-            wait_s = 0
-        elif is_burst:
-            wait_s = _HELD_BACK_S
-        else:
-            wait_s = WAIT_PIECE_S
-        name = self._encoded_names[lease.queue]
-        messages = await self._cluster.perform(lambda caller: leases.lease(
-            caller, name, self._lease_s, lease.count, wait_s, consumer=None))
+        messages = await self._cluster.perform(partial(self._lease_call, lease))
         if messages or not is_burst:
             self._core.leasing.leased(lease, messages)
             return
@@ -99,6 +96,18 @@ class Broker:
         has_more = description.ready > 0 and not is_limited
         is_held_back = is_limited and not description.settings.get("paused")
         self._core.leasing.leased(lease, [], has_more, is_held_back)
+
+    def _lease_call(self, lease: Lease, caller: CallerState) -> Steps[list[LeasedMessage]]:
+        name = self._encoded_names[lease.queue]
+        if lease.waits and not self._core.settings.burst:
+            # Unlike `lease`, this call does not wait again after an EndWaits.
+            return leases.lease_once(caller, name, self._lease_s, lease.count, WAIT_PIECE_S,
+                                     consumer=None)
+        wait_s = _HELD_BACK_S if lease.waits else 0
+        return leases.lease(caller, name, self._lease_s, lease.count, wait_s, consumer=None)
+
+    async def _end_waits(self, request: EndWaits) -> None:
+        self._cluster.end_waits(request.queues)
 
     async def _poll(self, poll: Poll) -> None:
         # A crash can affect other jobs only if a worker runs several at once.

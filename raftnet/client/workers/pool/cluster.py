@@ -130,6 +130,11 @@ class Cluster:
             request = request._replace(resumes=partial(self._retries.resumes, request.command))
         return self._runner._perform(request)
 
+    def end_waits(self, queues: list[str]) -> None:
+        """End all waiting leases at the shards of these queues. Other requests continue."""
+        for shard in set(map(self.shard_of, queues)):
+            self._runner._for_this_loop.at(shard).reconnect()
+
     async def _is_shard_replaced(self, error: RefusedError) -> bool:
         """Return whether the error means that a different cluster answers at the address of some
         shards, but not of all. That state ends when a restored shard is synced, and it must not
