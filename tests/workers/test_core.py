@@ -10,7 +10,7 @@ from raftnet.client.values.endings import Ending
 from raftnet.client.values.results import JobResult
 from raftnet.client.workers.attempts import Cause
 from raftnet.client.workers.core import batching
-from raftnet.client.workers.core.actions import Extend, Order, Settle
+from raftnet.client.workers.core.actions import Extend, Lease, Order, Settle
 from raftnet.client.workers.core.core import PoolCore
 from raftnet.client.workers.core.jobs import READY, Job, Settings, Worker
 
@@ -63,6 +63,41 @@ class CoreCase(unittest.TestCase):
 
     def sent(self):
         return [len(settle.jobs) for settle in self.of(Settle)]
+
+
+class QuietQueue(CoreCase):
+    def setUp(self):
+        """Find the queue empty with one acknowledgement, and finish a second job."""
+        self.begin("a")
+        self.finish()
+        (settle,) = self.of(Settle)
+        self.core.leasing.replaced(settle, settle.leases[0], [])
+        self.answer()
+        self.deliver(2)
+        self.finish()
+
+    def deliver(self, number):
+        (lease,) = self.of(Lease)
+        self.actions.remove(lease)
+        message = LeasedMessage(number, b"", number, 1)
+        message.queue = "a"
+        self.core.leasing.leased(lease, [message])
+        self.wait(0)
+
+    def test_the_next_waiting_lease_travels_with_the_acknowledgement(self):
+        for number in range(3, 6):
+            lease, settle = self.actions[-2:]
+            self.assertEqual((lease.waits, lease.partner, settle.leases), (True, settle, []))
+            self.answer()
+            self.deliver(number)
+            self.finish()
+
+    def test_a_backlog_waits_for_the_acknowledgement_and_then_shares_its_request(self):
+        self.deliver(3)
+        self.assertEqual(self.worker.jobs, {})
+        self.answer()
+        self.finish()
+        self.assertEqual((self.of(Lease), len(self.of(Settle)[0].leases)), ([], 1))
 
 
 class Batches(CoreCase):

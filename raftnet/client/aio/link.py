@@ -152,6 +152,10 @@ class AsyncLink(LoopOwner, SlotPool):
             self.loop.call_soon(self.flush)
         self._outgoing.append(data)
 
+    def batch_writes(self) -> None:
+        """Batch the next frame too, even if `write` would send it at once."""
+        self._write_now = False
+
     def has_written(self, slot: CallSlot) -> bool:
         """Return whether the slot's requests are answered, or written to the socket."""
         if not slot.session.unanswered:

@@ -111,6 +111,9 @@ class Network:
     def _happens(self, share):
         return self.is_lossy and self._chance.random() < share
 
+    def batch_writes(self, _):
+        """Each request travels alone here, so that they arrive in any order."""
+
     def end_waits(self, queues):
         for session, queue in self._leases.items():
             if queue in queues and self.down_until[self.shards[queue]] <= self._clock.now:

@@ -110,7 +110,7 @@ class PoolCore:
         for settle in self._batching.take(now, hurries=self.is_stopping):
             goes_to_shard = not isinstance(settle.route, str)       # true only for acknowledgements
             if goes_to_shard:
-                settle.leases = self.leasing.replace(settle.jobs, self.capacity())
+                settle.leases = self.leasing.replace(settle, self.capacity())
                 if self.settings.auto_prefetch and not self.is_stopping:
                     queues = self.leasing.queues_with_backlog(settle.jobs)
                     settle.leases += self.prefetching.lease_extras(settle, queues, now)
@@ -348,6 +348,7 @@ class PoolCore:
         Each job has the cluster's answer in `job.outcome`, unless the request was refused.
         With `has_moved`, a queue was not on the request's shard, and the jobs are settled again.
         """
+        settle.is_answered = True
         self._batching.answered(settle, now)
         self.prefetching.settled(settle, now)
         for job in settle.replacements:

@@ -56,6 +56,8 @@ class _Consumer:
     empty_after: int | None = None
     # Only in a burst: whether a limit of the queue kept the pool from getting a ready message.
     is_held_back: bool = False
+    # Whether the queue was empty at the last acknowledgement, as when jobs arrive one at a time.
+    is_quiet: bool = False
 
     @property
     def awaited(self) -> int:
@@ -234,7 +236,13 @@ class Leasing:
         # False for a queue that only counts as stalled because its shard is doubted.
         is_pinned = self._stalls.stalled.get(lease.queue, False)
         for message in messages:
-            self._jobs.add(Job(message, READY, is_pinned))
+            if lease.partner is None or lease.partner.is_answered:
+                self._jobs.add(Job(message, READY, is_pinned))
+            else:       # the lease did not have to wait, and its slot is not free yet
+                consumer.is_quiet = False
+                job = Job(message, EARLY, is_pinned)
+                self._jobs.add(job)
+                lease.partner.replacements.append(job)
         self.answered(lease.queue)
 
     def answered(self, queue: str) -> None:
@@ -244,12 +252,16 @@ class Leasing:
 
     # --- leasing together with an acknowledgement
 
-    def replace(self, jobs: list[Job], capacity: int) -> list[Lease]:
+    def replace(self, settle: Settle, capacity: int) -> list[Lease]:
         """Return the leases that refill the slots of jobs that are being acknowledged.
 
         The jobs keep their slots until the reply arrives. So these leases reserve no slots, and the
         pool may leave them out of the request.
+
+        Such a lease would probably find a quiet queue empty, and a waiting lease would follow. So
+        that waiting lease is sent at once instead, to share a log entry with the acknowledgement.
         """
+        jobs = settle.jobs
         stalled = self._stalls.stalled
         if self._jobs.extras:
             jobs = [job for job in jobs if job not in self._jobs.extras]
@@ -268,7 +280,11 @@ class Leasing:
             count = min(free - consumer.awaited, wanted, share)
             if count <= 0 or queue in stalled:
                 continue
-            if consumer.empty_after is None:
+            if consumer.is_quiet and self._may_wait_early(consumer, free):
+                lease = Lease(queue, count, waits=True, removed=self._jobs.removed, partner=settle)
+                consumer.leases.append(lease)
+                self._outbox.append(lease)
+            elif consumer.empty_after is None:
                 leases.append(Lease(queue, count, waits=False, removed=self._jobs.removed))
                 free -= count
                 wanted -= count
@@ -282,6 +298,11 @@ class Leasing:
         for lease in leases:        # these queues have had their turn
             self._consumers[lease.queue] = self._consumers.pop(lease.queue)
         return leases
+
+    def _may_wait_early(self, consumer: _Consumer, free: int) -> bool:
+        """Return whether one more waiting lease of the pool's only queue covers its free slots."""
+        return (len(self._consumers) == 1 and free == consumer.awaited + 1
+                and len(consumer.leases) < self._leases_max(competitors=1))
 
     def queues_with_backlog(self, jobs: list[Job]) -> list[str]:
         """Return the queues of these jobs that probably have more messages."""
@@ -303,6 +324,7 @@ class Leasing:
         if messages is None or is_empty_in_burst:
             self._consumers = {lease.queue: consumer} | self._consumers     # move it to the front
             return
+        consumer.is_quiet = not messages
         if messages:
             consumer.empty_after = None
         else:

@@ -85,6 +85,8 @@ class Broker:
     async def _lease(self, lease: Lease) -> None:
         """Lease messages, and pass them to the core. A burst is a pool with `--burst`."""
         is_burst = self._core.settings.burst
+        if lease.partner is not None:
+            self._cluster.batch_writes(lease.queue)
         messages = await self._cluster.perform(partial(self._lease_call, lease))
         if messages or not is_burst:
             self._core.leasing.leased(lease, messages)

@@ -130,6 +130,10 @@ class Cluster:
             request = request._replace(resumes=partial(self._retries.resumes, request.command))
         return self._runner._perform(request)
 
+    def batch_writes(self, queue: str) -> None:
+        """Let the next request to a queue's shard wait for those that directly follow it."""
+        self._runner._for_this_loop.at(self.shard_of(queue)).batch_writes()
+
     def end_waits(self, queues: list[str]) -> None:
         """End all waiting leases at the shards of these queues. Other requests continue."""
         for shard in set(map(self.shard_of, queues)):
