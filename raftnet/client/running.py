@@ -13,7 +13,7 @@ from raftnet.client.queue import Queue
 from raftnet.client.values.checks import key_name
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.wire.frames import Kind
-from raftnet.wire.watches import WatchWhat, encode_watch
+from raftnet.wire.watches import WatchWhat, decode_watch_event, encode_watch
 
 _LEASE_WAIT_S = 20.0        # the longest wait that protocol.md recommends
 
@@ -38,5 +38,10 @@ def wait_for_new_key(client: Client, key: bytes, wait_s: float) -> bytes | None:
     This is much cheaper than Client.watch. It needs no connection of its own, and the node does not
     confirm that it is still the leader. So the value of an older key may be stale."""
     watch = encode_watch(local=True, what=WatchWhat.KEY, from_index=0, name=key_name(key))
-    return client._perform(Question(Kind.WATCH, watch, Kind.WATCH_EVENT,
-                                    lambda _caller, value: value, wait_s=wait_s))
+    return client._perform(Question(Kind.WATCH, watch, Kind.WATCH_EVENT, _new_value, wait_s=wait_s))
+
+
+def _new_value(_: CallerState, event: bytes) -> bytes:
+    changes = decode_watch_event(event).changes
+    assert changes, "the watch ends only with a change"
+    return changes[0].value

@@ -43,7 +43,8 @@ from raftnet.wire.memory import MemoryUse, encode_memory_reply
 from raftnet.wire.operations import STATE_VERSION
 from raftnet.wire.snapshots import (Part, Taken, decode_read_snapshot, decode_take_snapshot,
                                     encode_snapshot_part, encode_snapshot_taken)
-from raftnet.wire.watches import decode_unwatch, encode_watch_ended
+from raftnet.wire.watches import (EventType, decode_unwatch, decode_watch, encode_watch_ended,
+                                  encode_watch_event)
 from tests.client import steadytime
 
 (DROP_BEFORE, DROP_AFTER, SILENT_BEFORE, SILENT_AFTER, GARBAGE, SPLIT, LATE, DEAF,
@@ -360,6 +361,9 @@ class _Connection:
                 status, payload = self.cluster.machine.read(requests.decode_read(body)[1])
                 reply = requests.encode_read_reply(self.cluster.machine.applied_index, status,
                                                    payload)
+        elif kind == Kind.WATCH:
+            reply_kind = Kind.WATCH_EVENT
+            reply = self._first_event(decode_watch(body).name)
         elif kind == Kind.TAKE_SNAPSHOT:
             reply_kind = Kind.SNAPSHOT_TAKEN
             reply = self._take()
@@ -378,6 +382,15 @@ class _Connection:
         self._deaf = how in (DEAF, HALF)
         if reply is not None and how not in (DROP_AFTER, SILENT_AFTER, DEAF):
             self.answer(reply_kind, request_id, reply, how)
+
+    def _first_event(self, key: bytes) -> bytes:
+        """Return the event with a key's current value. No changes follow it."""
+        with self.cluster.lock:
+            machine = self.cluster.machine
+            index, item = machine.applied_index, machine.executor.kv.find(key, machine.time_ms)
+        if item is None:
+            return encode_watch_event(index, [])
+        return encode_watch_event(index, [(EventType.PUT, key, item.version, index, item.value)])
 
     def _take(self) -> bytes:
         with self.cluster.lock:

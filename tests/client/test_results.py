@@ -124,6 +124,30 @@ class ResultsTest(unittest.TestCase):
             self.assertEqual(future.exception().state, "unknown")
             until_watches(self.client, 0)
 
+    def test_a_short_a_finished_and_an_unknown_job_need_no_read(self):
+        self.enterContext(mock.patch.object(jobs, "_FIRST_WATCH_S", LIMIT_S))
+        self.enterContext(mock.patch.object(jobs, "_read", None))
+        job = self.queue.submit("a")
+        future = self.waiting(job)
+        self.queue.lease(60)[0].ack(result=5)
+        self.assertEqual((future.result(), job.result()), (5, 5))
+        self.assertEqual(self.queue.job(job.id + 1).outcome().state, "unknown")
+        until_watches(self.client, 0)
+
+    def test_a_result_between_two_watches_is_not_missed(self):
+        job = self.queue.submit("a")
+        other = self.enterContext(raftnet.client.Client(self.cluster.addresses))
+        (message,) = other.queue(self.queue.name).lease(60)
+
+        def finish_before_the_second(local, what, index, key):
+            if index:
+                other.execute([{"ack": message, "result": 5}, {"delete": key}])
+            return encode_watch(local, what, index, key)
+
+        self.enterContext(mock.patch.object(jobs, "_FIRST_WATCH_S", 0.1))
+        self.enterContext(mock.patch.object(jobs, "encode_watch", finish_before_the_second))
+        self.assertEqual(job.result(LIMIT_S), 5)
+
     def test_a_result_between_the_read_and_the_watch_needs_no_new_connection(self):
         """The result is even deleted again, so only the watch can have seen it."""
         job = self.queue.submit("a")
@@ -135,18 +159,19 @@ class ResultsTest(unittest.TestCase):
             return encode_watch(*arguments)
 
         with (mock.patch.object(jobs, "encode_watch", finish),
+              mock.patch.object(jobs, "_FIRST_WATCH_S", 0),
               mock.patch.object(link, "dial", None),
               mock.patch.object(blocking_link, "Connection", None)):
             self.assertEqual(job.result(LIMIT_S), 5)
             self.assertEqual(job.state(), "unknown")
 
     def test_the_key_is_read_again_if_the_changes_are_gone(self):
-        indexes = [2**60]
+        indexes = [2**60] * 2
 
-        def too_new_once(local, what, index, key):
+        def too_new_twice(local, what, index, key):
             return encode_watch(local, what, indexes.pop() if indexes else index, key)
 
-        with mock.patch.object(jobs, "encode_watch", too_new_once):
+        with mock.patch.object(jobs, "encode_watch", too_new_twice):
             future = self.waiting(self.queue.submit("a"))
         self.queue.lease(60)[0].ack(result=1)
         self.assertEqual(future.result(), 1)

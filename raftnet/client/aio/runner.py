@@ -281,12 +281,12 @@ class AsyncRunner(ClientBase):
 
     async def _ask(self, question: Question) -> Any:
         """Ask the leader, or the node that the question names, and return the result."""
-        kind, body, reply_kind, read, address, of_leader, wait_s, shard, about = question
+        kind, body, reply_kind, read, address, of_leader, wait_s, shard, about, while_value = question
         caller, limit_s = self._caller, wait_s + self._timeout_s
         if kind == _WATCH:
             nodes = self._routes.owner_of(slot_of(decode_watch(body).name))
-            value = await _next_change(self._for_this_loop.at(nodes), body, wait_s)
-            return None if value is None else read(caller, value)
+            event = await _next_change(self._for_this_loop.at(nodes), body, while_value, wait_s)
+            return None if event is None else read(caller, event)
         if kind == PAUSE:
             return await asyncio.sleep(wait_s)
         if address is None:
@@ -331,20 +331,22 @@ class AsyncRunner(ClientBase):
         return read(caller, reply)
 
 
-async def _next_change(link: AsyncLink, watch: bytes, wait_s: float) -> bytes | None:
-    """Return the answer to a NextChange, or None after `wait_s`."""
+async def _next_change(link: AsyncLink, watch: bytes, while_value: bytes | None,
+                       wait_s: float) -> bytes | None:
+    """Run a NextChange for `wait_s` at most, and return its answer."""
+    answer = None
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(None if wait_s == math.inf else wait_s), link.watch_turns:
             slot = link.take()
-            exchange = NextChange(watch, slot.next_id())
+            exchange = NextChange(watch, slot.next_id(), while_value)
             try:
                 await link.begin(slot, exchange, math.inf)
-                return exchange.answer
             finally:
+                answer = exchange.answer
                 if link.is_connected and not link.loop.is_closed():
                     link.write(exchange.unwatch(slot.next_id()))
                 link.give_back(slot)
-    return None
+    return answer
 
 
 def _end_sessions(link: AsyncLink, limit_s: float) -> "list[asyncio.Future[CallSlot]]":

@@ -227,12 +227,12 @@ class Runner(ClientBase):
 
     def _ask(self, question: Question) -> Any:
         """Send a question and return its result."""
-        kind, body, reply_kind, read, address, of_leader, wait_s, shard, about = question
+        kind, body, reply_kind, read, address, of_leader, wait_s, shard, about, while_value = question
         if kind == PAUSE:
             return time.sleep(wait_s)
         if kind == _WATCH:
-            value = self._next_change(body, clock() + wait_s)
-            return None if value is None else read(self._caller, value)
+            event = self._next_change(body, while_value, clock() + wait_s)
+            return None if event is None else read(self._caller, event)
         deadline = clock() + wait_s + self._timeout_s
         if address is None:
             exchange: Any = Read(kind, body, reply_kind, next(self._request_ids) & 0xFFFFFFFF,
@@ -264,11 +264,13 @@ class Runner(ClientBase):
                              deadline)
         return read(self._caller, reply)
 
-    def _next_change(self, watch: bytes, deadline: float) -> bytes | None:
-        """Return the answer to a NextChange, or None at the deadline."""
+    def _next_change(self, watch: bytes, while_value: bytes | None,
+                     deadline: float) -> bytes | None:
+        """Run a NextChange until the deadline at most, and return its answer."""
         pool = self._pool_of(self._routes.owner_of(slot_of(decode_watch(watch).name)))
         channel = pool.take()
-        link, exchange = channel.link, NextChange(watch, next(self._request_ids) & 0xFFFFFFFF)
+        link = channel.link
+        exchange = NextChange(watch, next(self._request_ids) & 0xFFFFFFFF, while_value)
         try:
             link.finish(exchange, deadline)
             if link.connection is not None:

@@ -3,7 +3,7 @@
 import contextlib
 import math
 from collections.abc import Callable
-from typing import Any
+from typing import Any, NamedTuple
 
 from raftnet.client.calls import cancelling, enqueues, keys, messages, workflows
 from raftnet.client.calls.state import CallerState
@@ -31,9 +31,10 @@ from raftnet.errors import (
 from raftnet.wire import jobs, listings
 from raftnet.wire.frames import Kind
 from raftnet.wire.reservedkeys import JobKeys
-from raftnet.wire.watches import WatchWhat, encode_watch
+from raftnet.wire.watches import WatchWhat, decode_watch_event, encode_watch
 
 _PROGRESS_S = 1.0           # the most that asking for it adds to a wait
+_FIRST_WATCH_S = 1.0        # after this time without an event, a read checks the cluster
 _REASON_SHOWN_MAX = 300
 
 
@@ -64,17 +65,25 @@ class JobBase:
         return (yield from self._outcome(0)).state
 
     def _outcome(self, timeout_s: Time | None) -> Steps[JobOutcome]:
-        """Read the job's key. While the job is pending, watch the key from that read's index."""
+        """Wait until the job is no longer pending, or until the time is up.
+
+        A short job needs only the first watch. Unlike a watch, a read follows a move to another
+        shard, and raises an error if the cluster is unreachable."""
         end = (math.inf if timeout_s is None or timeout_s == math.inf
                else clock() + milliseconds(timeout_s, "timeout_s") / 1000)
-        while True:
-            found, index = yield _read_with_index(self._key)
-            if found.state == "pending" and (left_s := end - clock()) > 0:
-                watch = encode_watch(False, WatchWhat.KEY, index, self._key)
-                found = (yield Question(Kind.WATCH, watch, Kind.WATCH_EVENT, _read_change,
-                                        wait_s=left_s)) or found
-            if found.state != "pending" or clock() >= end:
-                return found
+        seen = None
+        first_wait_s = min(end - clock(), self._client.timeout_s, _FIRST_WATCH_S)
+        if first_wait_s > 0:
+            seen = yield _watch(self._key, 0, first_wait_s)
+        if seen is None:
+            seen = yield _read(self._key)
+        while seen.outcome.state == "pending" and (left_s := end - clock()) > 0:
+            changed = yield _watch(self._key, seen.log_index, left_s)
+            if changed is not None and changed.outcome.state != "pending":
+                return changed.outcome
+            if clock() < end:
+                seen = yield _read(self._key)
+        return seen.outcome
 
     def _result(self, timeout_s: Time | None, parse_float: ParseFloat) -> Steps[Any]:
         state, data = yield from self._outcome(timeout_s)
@@ -137,15 +146,32 @@ class JobBase:
                     else messages.cancel(caller, self._name, self.id)).failed
 
 
-def _read_with_index(key: bytes) -> Question[tuple[JobOutcome, int | None]]:
+class _Seen(NamedTuple):
+    """A job's outcome as of a log index."""
+
+    outcome: JobOutcome
+    log_index: int | None
+
+
+def _read(key: bytes) -> Question[_Seen]:
     get = keys.get(key, None)
 
-    def read_reply(caller: CallerState, body: bytes) -> tuple[JobOutcome, int | None]:
+    def read_reply(caller: CallerState, body: bytes) -> _Seen:
         item = get.read(caller, body)
-        return JobOutcome.of(item.value if item else b""), caller.read_index
+        return _Seen(JobOutcome.of(item.value if item else b""), caller.read_index)
 
     return Question(get.kind, get.body, get.reply_kind, read_reply)
 
 
-def _read_change(_: CallerState, value: bytes) -> JobOutcome:
-    return JobOutcome.of(value)
+def _watch(key: bytes, from_index: int, wait_s: float) -> Question[_Seen]:
+    """Wait for a change after a log index. From index 0, wait while the job is pending."""
+    watch = encode_watch(False, WatchWhat.KEY, from_index, key)
+    return Question(Kind.WATCH, watch, Kind.WATCH_EVENT, _read_event, wait_s=wait_s,
+                    while_value=None if from_index else jobs.PENDING)
+
+
+def _read_event(_: CallerState, body: bytes) -> _Seen:
+    index, changes = decode_watch_event(body)
+    if not changes:
+        return _Seen(JobOutcome.of(b""), index)
+    return _Seen(JobOutcome.of(changes[0].value), changes[0].index)

@@ -43,8 +43,9 @@ class Command(NamedTuple, Generic[Result]):
 class Question(NamedTuple, Generic[Result]):
     """A request that changes nothing, for the leader or for the node at `address`.
 
-    A WATCH is special: `read` takes the watched key's next value (core/exchange.py, NextChange).
-    The result is None if that is not known within `wait_s`, which replaces the time limit."""
+    A WATCH is special: `read` takes the event with the key's next value (core/exchange.py,
+    NextChange). The result is None without such an event within `wait_s`, which replaces the time
+    limit."""
 
     kind: int
     body: bytes
@@ -55,6 +56,7 @@ class Question(NamedTuple, Generic[Result]):
     wait_s: float = 0.0             # added to the time limit
     nodes: Nodes | None = None      # as for a Command
     about: Subject = b""            # a read without a name needs only the shard of this subject
+    while_value: bytes | None = None        # a WATCH continues while its key has this value
 
 
 class Items(NamedTuple):

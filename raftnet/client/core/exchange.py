@@ -118,13 +118,17 @@ class Read:
 
 
 class NextChange(Read):
-    """A WATCH of a key that lasts until the first change. `answer` is the key's new value, which is
-    empty if the key is gone. It stays None if the node no longer has the requested changes."""
+    """A WATCH of a key that lasts until the first change. `answer` is the WATCH_EVENT with that
+    change. It is None if the node no longer has the requested changes.
+
+    A watch from index 0 begins with the key's current value. With `while_value`, the watch
+    continues only if the key has that value, and the first event is the answer until then."""
 
     _is_over = False
 
-    def __init__(self, body: bytes, request_id: int):
+    def __init__(self, body: bytes, request_id: int, while_value: bytes | None = None):
         super().__init__(Kind.WATCH, body, Kind.WATCH_EVENT, request_id)
+        self._while_value = while_value
 
     @property
     def unanswered(self) -> bool:
@@ -136,8 +140,12 @@ class NextChange(Read):
         if self._is_over or request_id != self._request_id:
             return None
         if kind == Kind.WATCH_EVENT:
-            if changes := watches.decode_watch_event(body).changes:
-                self.answer, self._is_over = changes[0].value, True
+            changes = watches.decode_watch_event(body).changes
+            is_first = self._while_value is not None and self.answer is None
+            if changes or is_first:
+                self.answer = body
+                is_unchanged = [change.value for change in changes or ()] == [self._while_value]
+                self._is_over = not is_unchanged
             return None
         refusal = super().receive(kind, request_id, body)
         self._is_over = self.refused in (ErrorCode.WATCH_GONE, ErrorCode.MOVED)
@@ -148,7 +156,7 @@ class NextChange(Read):
         return slots.slot_of(watches.decode_watch(self._frame[frames.HEADER_BYTES:]).name)
 
     def leave(self, shard: int) -> Refusal | None:
-        """End without an answer."""
+        """End without a change."""
         self._is_over = True
         return None
 

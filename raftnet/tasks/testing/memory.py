@@ -105,6 +105,8 @@ class MemoryClient(Client):
 
     def _ask(self, question: Question[Any]) -> Any:
         """Answer a read from the machine. Any other question raises an error."""
+        if question.while_value is not None:
+            return None     # the caller then reads the key
         if question.kind == Kind.WATCH:     # such as that of `job.result()` for a pending job
             raise JobError(f"the job is still pending: {_ADVICE}", "pending")
         if question.kind != Kind.READ:
