@@ -2,22 +2,30 @@
 
 import asyncio
 import json
+import math
 import random
 import unittest
 from unittest import mock
 
 from raftnet.client.values.endings import ACK, Ending
+from raftnet.client.values.figureupdates import (
+    StoredValue,
+    decode_records,
+    encode_update,
+    header_of,
+)
 from raftnet.client.values.poolfigures import Figures, decode
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.workers.core.core import PoolCore
-from raftnet.client.workers.core.jobs import FINISHED, Job, Settings
+from raftnet.client.workers.core.jobs import FINISHED, Job, Settings, Worker
+from raftnet.client.workers.pool import figurekeys
 from raftnet.client.workers.pool.publishing import CHANGED_S, TASKS_MAX, Publisher
 from raftnet.errors import ErrorCode, RefusedError
 from raftnet.report import taskviews
 from raftnet.wire.queueresults import Outcome
 
 
-class FiguresTest(unittest.IsolatedAsyncioTestCase):
+class FiguresCase(unittest.IsolatedAsyncioTestCase):
     async def asyncSetUp(self):
         asyncio.get_running_loop().set_debug(False)
         self.start(has_app=True)
@@ -25,7 +33,9 @@ class FiguresTest(unittest.IsolatedAsyncioTestCase):
     def start(self, has_app):
         self.now, self.keys, self.writes, self.is_full = 0, {}, [], False
         cluster = mock.Mock(try_once=self.write, shard_of=lambda _: 1)
+        self.written_bytes, self.worker = 0, Worker(math.inf)
         core = PoolCore(Settings(["shop", "a", "b"], 1, 1, 1, 30, None, False, 8), cluster)
+        core.add_worker(self.worker)
         self.publisher = Publisher(core, cluster, lambda: self.now)
         self.publisher.start(has_app)
         self.publisher.abandon()        # the test ticks
@@ -34,7 +44,9 @@ class FiguresTest(unittest.IsolatedAsyncioTestCase):
         if self.is_full:
             raise RefusedError(ErrorCode.FULL, "full")
         self.writes.append(self.now)
-        self.keys |= {put["put"]: (put["value"], self.now) for put in call.keywords["operations"]}
+        for put in call.keywords["operations"]:
+            self.keys[put["put"]] = put["value"], self.now
+            self.written_bytes += len(put["put"]) + len(put["value"])
 
     def end(self, count=1, reason="", task="mail", body=b"{}", **fields):
         message = LeasedMessage(1, body, 1, 1, None)
@@ -51,14 +63,20 @@ class FiguresTest(unittest.IsolatedAsyncioTestCase):
             self.publisher.tick(self.now)
             await asyncio.sleep(0)
 
+    def stored(self, queue=b"shop/"):
+        return [StoredValue(key, value, self.now - at)
+                for key, (value, at) in sorted(self.keys.items()) if key.startswith(queue)]
+
     def figures(self):
-        return Figures([decode(key, value, self.now - at)
-                        for key, (value, at) in self.keys.items()])
+        return Figures([record for queue in (b"shop/", b"a/", b"b/")
+                        for record in decode_records(self.stored(queue))])
 
     def findings(self):
         return "".join(f"{each.subject()}: {each.facts}"
                        for each in taskviews.failures(self.figures()))
 
+
+class FiguresTest(FiguresCase):
     async def test_a_bad_deploy_and_its_fix_show_within_a_minute(self):
         await self.run_for(120, done=500)
         await self.run_for(40, failed=1)
@@ -140,7 +158,7 @@ class FiguresTest(unittest.IsolatedAsyncioTestCase):
 
     async def test_foreign_values_break_no_view(self):
         await self.run_for(2, done=1, failed=9)
-        (key,) = (key for key in self.keys if key.startswith(b"shop"))
+        key = self.stored()[-1].key
         chance, decoded = random.Random(1), 0
         for _ in range(1000):
             value = json.loads(self.keys[key][0]) | {"running": [[1, "t", 1, 1.0, "running"]]}
@@ -151,6 +169,75 @@ class FiguresTest(unittest.IsolatedAsyncioTestCase):
                             [each.facts for each in taskviews.failures(figures)]],
                            allow_nan=False, ensure_ascii=False).encode()
         self.assertIn(decoded, range(50, 950))
+
+
+class WithUpdatesTest(FiguresTest):
+    """The same results if even the smallest figures are written as updates."""
+
+    def setUp(self):
+        self.enterContext(mock.patch.object(figurekeys, "SMALL_BYTES", 0))
+
+
+class ManyTasksTest(FiguresCase):
+    async def run_tasks(self, seconds, jobs_per_tick=1, spread=0.5):
+        """Run 50 tasks, of which one starts to fail. Return what readers see after each tick."""
+        chance, seen = random.Random(1), []
+        for second in range(0, seconds, CHANGED_S):
+            for number in range(50):
+                for _ in range(jobs_per_tick):
+                    self.end(task=f"shop.orders.task_{number}",
+                             duration_s=chance.lognormvariate(number % 7 - 6, spread))
+            if second > 70:
+                self.end(reason=f"KeyError: {second}")
+            message = LeasedMessage(second, b"", 1, 1, None)
+            message.queue = "shop"
+            self.worker.jobs[1] = Job(message, FINISHED, task="mail", started=self.now)
+            await self.run_for(CHANGED_S)
+            figures = self.figures()
+            # The rate of the last minute depends on where the periods begin.
+            rows = [row | {"per_minute": None} for row in taskviews.task_rows(figures)]
+            seen.append((rows, taskviews.running_rows(figures)))
+        return seen
+
+    async def test_updates_show_the_same_figures_with_a_fifth_of_the_bytes(self):
+        for jobs_per_tick, spread in (1, 0.1), (10, 0.5):
+            with mock.patch.object(figurekeys, "SMALL_BYTES", math.inf):
+                self.start(has_app=True)
+                expected = await self.run_tasks(180, jobs_per_tick, spread)
+                without_updates = self.written_bytes
+            self.start(has_app=True)
+            found = await self.run_tasks(180, jobs_per_tick, spread)
+            for one, other in zip(found, expected, strict=True):
+                self.assertEqual(one, other)
+            self.assertLess(self.written_bytes, without_updates / 5)
+
+    async def test_a_reader_that_ignores_updates_sees_a_running_pool_and_its_last_counts(self):
+        await self.run_tasks(20)
+        self.worker.jobs.clear()
+        for _ in range(100):
+            await self.run_for(CHANGED_S)
+            update, totals = (decode(*stored) for stored in self.stored())
+            self.assertEqual((update, totals.pool.state), (None, "running"))
+        await self.run_tasks(4)
+        self.publisher.tick(second=None)
+        await asyncio.sleep(0)
+        for record in decode(*self.stored()[1]), *decode_records(self.stored()):
+            done = {figures.outcomes["done"] for figures in record.tasks.values()}
+            self.assertEqual((record.pool.state, done), ("exited", {12}))
+
+    async def test_a_killed_pool_is_silent_as_soon_as_its_update_is_overdue(self):
+        await self.run_tasks(2)
+        self.now += 17
+        self.assertEqual(decode_records(self.stored())[0].pool.state, "silent")
+
+    async def test_a_damaged_or_huge_update_is_ignored(self):
+        await self.run_tasks(4)
+        update, totals = self.stored()
+        header = header_of(totals.key, totals.value)
+        huge = encode_update(header, b" " * 3_000_000 + totals.value)
+        for value in header, header + b"x" * 9, update.value[:-50], huge:
+            self.assertEqual(decode_records([update._replace(value=value), totals]),
+                             [decode(*totals)])
 
 
 def damage(value, chance):

@@ -5,7 +5,8 @@ from raftnet.client.calls.keylisting import list_keys
 from raftnet.client.calls.routing import LISTING_S, Router
 from raftnet.client.calls.state import CallerState
 from raftnet.client.calls.steps import Question, Steps
-from raftnet.client.values.poolfigures import Figures, decode
+from raftnet.client.values.figureupdates import StoredValue, decode_records
+from raftnet.client.values.poolfigures import Figures
 from raftnet.errors import ErrorCode, RaftnetError, RefusedError
 from raftnet.wire import surveys
 from raftnet.wire.frames import Kind
@@ -44,10 +45,12 @@ def figures_at(leader: str, queue: bytes = b"") -> Steps[Figures]:
     found = Figures([], {name.decode(errors="replace") for name in told.rows(surveys.CONSUMERS)})
     rows = told.rows(surveys.POOLS)
     for folder in dict.fromkeys(key[:key.rindex(b"/") + 1] for key in rows):
+        values = []
         for key, version, value in (yield from list_keys(folder)):
             if row := rows.get(key):
                 age_ms = row["age_ms"] or 0 if row["version"] == version else 0
-                found.records += filter(None, [decode(key, value, age_ms / 1000)])
+                values.append(StoredValue(key, value, age_ms / 1000))
+        found.records += decode_records(values)
     if told.numbers.get("full"):
         found.gaps.append("the nodes' memory or disk is full, so the figures may be out of date")
     if len(rows) >= surveys.ROWS_MAX:

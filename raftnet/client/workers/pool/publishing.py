@@ -1,4 +1,4 @@
-"""Publisher: writes a pool's figures to one key for each of its queues (values/poolfigures.py).
+"""Publisher: writes a pool's figures to the keys of each of its queues (figurekeys.py).
 
 No job waits for a write. Counts are totals, so the next write makes up for one that has failed. A
 pool without an app publishes a queue only after most of its recent jobs there have failed, or a
@@ -7,14 +7,12 @@ running job has lost its lease.
 
 import asyncio
 import itertools
-import json
-import os
 import time
 from collections import defaultdict
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from raftnet.client.calls.execute import execute
 from raftnet.client.values.checks import to_bytes
@@ -25,25 +23,26 @@ from raftnet.client.workers.attempts import Cause
 from raftnet.client.workers.core.core import PoolCore
 from raftnet.client.workers.core.jobs import Job
 from raftnet.client.workers.pool.cluster import Cluster
+from raftnet.client.workers.pool.figurekeys import FigureKeys, KeyIds
 from raftnet.client.workers.pool.tally import Tally, outcome_of
 from raftnet.errors import RaftnetError
 from raftnet.wire.jobs import JOB_QUEUE_BYTES_MAX
 from raftnet.wire.queueresults import Outcome
-from raftnet.wire.surveys import POOL_FOLDER, POOL_KEPT_MS
+from raftnet.wire.surveys import POOL_KEPT_MS
 
 # The time between two writes of a queue. A queue is written when the pool's age is a multiple of
 # its interval. Each interval divides IDLE_S, so that the queues share their requests.
 CHANGED_S = 2               # its figures have changed
-BUSY_S = 6                  # it has running jobs, or its value is large
+BUSY_S = 6                  # it has running jobs, or its totals are very large
 RETRY_S = 10                # its last write has failed
 IDLE_S = 30
 
 LAST_WRITE_S = 2.0          # how long a pool that has settled all messages waits for its write
 TASKS_MAX = 500             # further tasks of a queue are counted together under one name
 RUNNING_MAX = 1_000         # the running jobs that are listed for each queue
-_LARGE_BYTES = 64 * 1024    # a larger value is written only every BUSY_S
-_REQUEST_BYTES = 512 * 1024     # a request of this size takes no further key
-_REQUEST_KEYS = 500
+_LARGE_BYTES = 64 * 1024    # a queue with larger totals is written only every BUSY_S
+_REQUEST_BYTES = 512 * 1024     # a request of this size takes no further queue
+_REQUEST_QUEUES = 250           # each has up to two keys
 _DONE = Outcome.DONE        # an optimisation: looking up a member of an enum is slow
 
 
@@ -51,7 +50,8 @@ _DONE = Outcome.DONE        # an optimisation: looking up a member of an enum is
 class _Queue:
     """The figures of one queue, and when to write them."""
 
-    is_published: bool      # whether its key is written at all
+    keys: FigureKeys
+    is_published: bool      # whether its keys are written at all
     tallies: dict[str, Tally] = field(default_factory=dict)     # by task
     running: list[Job] = field(default_factory=list)            # as of the last tick
     has_changed: bool = True            # since the last write
@@ -84,7 +84,6 @@ class Publisher:
         self._core = core
         self._cluster = cluster
         self._clock = clock
-        self._key_suffix = POOL_FOLDER + os.urandom(4).hex().encode()       # after a queue's name
         self._pool_fields = {
             "name": default_consumer(),
             "started": round(time.time()),
@@ -104,7 +103,9 @@ class Publisher:
         """Start counting and writing. Jobs that end before this call are not counted, nor are
         those of a queue whose name is too long for a key."""
         self._fallback_name = UNKNOWN if has_app else FUNCTION
-        self._queues = {name: _Queue(is_published=has_app) for name in self._core.settings.queues
+        ids = KeyIds.random()
+        self._queues = {name: _Queue(FigureKeys(name, ids), is_published=has_app)
+                        for name in self._core.settings.queues
                         if len(to_bytes(name)) <= JOB_QUEUE_BYTES_MAX}
         self._ticking = asyncio.create_task(self._run())
 
@@ -127,13 +128,19 @@ class Publisher:
                     self._tally(queue, task).note_failure(job, self._clock())
             self._ended[queue, task, outcome].append(job.duration_s)
 
-    def _tally(self, queue: str, task: str) -> Tally:
-        """Return the Tally of a task, which is created at its first use. Jobs without a task, and
-        the tasks beyond TASKS_MAX, share one."""
+    def _published_name(self, queue: str, task: str) -> str:
+        """Return the name under which a task is counted. Jobs without a task, and the tasks beyond
+        TASKS_MAX, share one."""
         tallies = self._queues[queue].tallies
         has_no_room = task not in tallies and len(tallies) >= TASKS_MAX
         if not task or has_no_room:
-            task = self._fallback_name
+            return self._fallback_name
+        return task
+
+    def _tally(self, queue: str, task: str) -> Tally:
+        """Return the Tally of a task, which is created at its first use."""
+        tallies = self._queues[queue].tallies
+        task = self._published_name(queue, task)
         if task not in tallies:
             tallies[task] = Tally(self._clock())
         return tallies[task]
@@ -169,6 +176,7 @@ class Publisher:
             tally = self._tally(name, task)
             tally.add(outcome, durations, now)
             queue = self._queues[name]
+            queue.keys.add(self._published_name(name, task), outcome, durations, now)
             queue.has_changed = True
             if task == "" and failing(tally.periods(now)):
                 queue.is_published = True
@@ -195,36 +203,39 @@ class Publisher:
         if earlier is not None:
             await earlier
         while names:
-            puts = self._take_puts(names, is_last)
+            queues, values = self._take_values(names, is_last)
+            puts = [{"put": key, "value": value, "ttl": POOL_KEPT_MS / 1000}
+                    for key, value in values.items()]
             try:
-                await self._cluster.try_once(
-                    partial(execute, operations=list(puts.values()), when=None))
+                await self._cluster.try_once(partial(execute, operations=puts, when=None))
             except RaftnetError:        # readers see that the pool is silent
-                for name in puts:
-                    self._queues[name].has_changed = True
-                    self._queues[name].changed_interval_s = RETRY_S
+                for queue in queues:
+                    queue.keys.note_failed_write()
+                    queue.has_changed = True
+                    queue.changed_interval_s = RETRY_S
 
-    def _take_puts(self, names: list[str], is_last: bool) -> dict[str, dict[str, Any]]:
-        """Remove as many queues from `names` as fit into one request, and return the operation that
-        writes each. These queues count as written from now on."""
-        puts: dict[str, dict[str, Any]] = {}
+    def _take_values(self, names: list[str],
+                     is_last: bool) -> tuple[list[_Queue], dict[bytes, bytes]]:
+        """Remove as many queues from `names` as fit into one request. Return these queues, which
+        count as written from now on, and their values by key."""
+        queues: list[_Queue] = []
+        values: dict[bytes, bytes] = {}
         size = 0
-        while names and size < _REQUEST_BYTES and len(puts) < _REQUEST_KEYS:
-            name = names.pop()
-            queue = self._queues[name]
-            value = self._encode(queue, is_last)
-            size += len(value)
+        while names and size < _REQUEST_BYTES and len(queues) < _REQUEST_QUEUES:
+            queue = self._queues[names.pop()]
+            queue_values = self._encode(queue, is_last)
+            queues.append(queue)
+            values |= queue_values
+            size += sum(map(len, queue_values.values()))
             queue.has_changed = False
-            if len(value) > _LARGE_BYTES:
+            if queue.keys.totals_bytes > _LARGE_BYTES:
                 queue.changed_interval_s = BUSY_S
             else:
                 queue.changed_interval_s = CHANGED_S
-            puts[name] = {"put": to_bytes(name) + self._key_suffix, "value": value,
-                          "ttl": POOL_KEPT_MS / 1000}
-        return puts
+        return queues, values
 
-    def _encode(self, queue: _Queue, is_last: bool) -> bytes:
-        """Return the value of a queue's key."""
+    def _encode(self, queue: _Queue, is_last: bool) -> dict[bytes, bytes]:
+        """Return the values to write for a queue, by key."""
         now = self._clock()
         running = [self._running_row(job, now) for job in queue.running]
         running.sort(key=lambda row: row.age_s, reverse=True)
@@ -235,14 +246,12 @@ class Publisher:
             next_s = BUSY_S
         else:
             next_s = IDLE_S
-        document = self._pool_fields | {
+        pool_fields = self._pool_fields | {
             "next_s": next_s,
             "busy": len(running),
             "running": running[:RUNNING_MAX],
-            "tasks": {task: tally.document(now) for task, tally in queue.tallies.items()},
         }
-        text = json.dumps(document, ensure_ascii=False, separators=(",", ":"))
-        return text.encode(errors="replace")
+        return queue.keys.values(pool_fields, queue.tallies, now)
 
     def _running_row(self, job: Job, now: float) -> _RunningRow:
         message = job.message

@@ -176,11 +176,23 @@ class Tally:
             "outcomes": self._outcomes,
             "total_s": round(self._total_s, 6),
             "durations": list(self._durations.items()),
-            "recent": list((self._durations - self._older_copy).items()),
+            "recent": self._recent_durations(),
             "periods": self.periods(now),
             "reasons": self._commonest_reasons(now),
             "blocks_ticks": self._blocks_ticks,
         }
+
+    def replaced_fields(self, since: float, now: float) -> dict[str, Any]:
+        """Return the fields that a reader cannot compute from the document of the time `since` and
+        the later attempts. `recent` is empty unless old attempts have left it."""
+        return {
+            "recent": self._recent_durations() if self._copied_at > since else [],
+            "reasons": self._commonest_reasons(now),
+            "blocks_ticks": self._blocks_ticks,
+        }
+
+    def _recent_durations(self) -> list[tuple[int, int]]:
+        return list((self._durations - self._older_copy).items())
 
     def _commonest_reasons(self, now: float) -> list[tuple[float, int, str]]:
         """Return (age, count, example) for the kinds of reason with the highest weights. All are

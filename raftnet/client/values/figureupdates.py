@@ -1,0 +1,72 @@
+"""Updates of a pool's figures (docs/internals/details.md, Figures).
+
+Large figures have two keys. The *totals* are a value as in poolfigures.py, and are written seldom.
+The *update* has the running jobs, and the attempts that have ended since those totals. Readers of
+version 0.2.0 ignore an update, because it is not JSON.
+"""
+
+import struct
+import zlib
+from typing import NamedTuple
+
+from raftnet.client.values.poolfigures import Record, TaskFigures, decode
+from raftnet.config import WireConfig
+
+_MARK = b"update"
+_HEADER = struct.Struct(">6s8sI")       # the mark, the pool's id, and the CRC-32 of the totals
+_DOCUMENT_BYTES_MAX = 2 * WireConfig().message_bytes_max
+
+
+class StoredValue(NamedTuple):
+    """A key of a pool, and the time since it was written."""
+
+    key: bytes
+    value: bytes
+    age_s: float
+
+
+def header_of(key: bytes, totals: bytes) -> bytes:
+    """Return the bytes with which each update of these totals begins."""
+    pool_id = key.rpartition(b"/")[2]
+    return _HEADER.pack(_MARK, pool_id, zlib.crc32(totals))
+
+
+def encode_update(header: bytes, document: bytes) -> bytes:
+    return header + zlib.compress(document)
+
+
+def decode_records(values: list[StoredValue]) -> list[Record]:
+    """Return the records in the keys of one queue's pools. An update of other totals is ignored."""
+    updates = {stored.value[:_HEADER.size]: stored for stored in values
+               if stored.value.startswith(_MARK)}
+    records = []
+    for totals in values:
+        record = decode(totals.key, totals.value, totals.age_s)
+        if record is None:
+            continue
+        update = updates.get(header_of(totals.key, totals.value))
+        if update is not None:
+            changes = decode(totals.key, _document_in(update.value), update.age_s)
+            if changes is not None:
+                record = _updated(record, changes)
+        records.append(record)
+    return records
+
+
+def _document_in(update: bytes) -> bytes:
+    """Return an update's JSON. It is incomplete if the value is damaged or too large."""
+    try:
+        return zlib.decompressobj().decompress(update[_HEADER.size:], _DOCUMENT_BYTES_MAX)
+    except zlib.error:
+        return b""
+
+
+def _updated(totals: Record, changes: Record) -> Record:
+    """Add an update's counts to the totals. Its other fields replace those of the totals."""
+    for task, changed in changes.tasks.items():
+        figures = totals.tasks.setdefault(task, TaskFigures())
+        figures.add(changed)
+        figures.recent = changed.recent or figures.recent + changed.durations
+        figures.reasons = changed.reasons
+        figures.blocks_ticks = changed.blocks_ticks
+    return Record(totals.queue, changes.pool, totals.tasks)
