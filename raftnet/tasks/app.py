@@ -333,6 +333,11 @@ class App(Application):
             discovery.load(packages)
         self._to_discover.clear()
 
+    def preload(self) -> None:
+        for module in _FOR_ASYNCIO:
+            importlib.import_module(module)
+        surroundings.preload()
+
     def note_aborted(self, task: str, id: int, queue: str, attempt: int, reason: str) -> None:
         surroundings.note_aborted(RunningJob(task, id, queue, attempt), reason)
 

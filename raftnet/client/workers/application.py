@@ -29,6 +29,9 @@ class Application(ABC):
     def prepare(self) -> None:
         """Import the modules that declare tasks. Each worker process calls this first."""
 
+    def preload(self) -> None:
+        """Import the modules that jobs will need. The template of `--preload` calls this."""
+
     def note_aborted(self, task: str, id: int, queue: str, attempt: int, reason: str) -> None:
         """Report an attempt that a crash or a time limit has ended. This raises no exception."""
 

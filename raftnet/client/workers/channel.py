@@ -3,7 +3,7 @@
 Each value is a pickle, preceded by its length. The pool sends a Startup, then a message for each
 job. The worker answers with Loaded, then with *reports* about jobs. A report names its job by the
 delivery number of the job's message. The first worker of a pool sends Described before Loaded, and
-waits for the pool's Endpoint.
+waits for the pool's Endpoint. The template of `--preload` has a channel too.
 
 The values that every job needs are plain tuples, because pickling a class takes many times as long:
 
@@ -54,6 +54,7 @@ STARTED_ASYNC = 1           # the function is being called in a job that the wor
 SUCCEEDED = 2               # the function has returned
 EXITED = 3                  # the function has called sys.exit(0), which counts as a return
 
+EXIT_STATUS = struct.Struct(">i")       # in the status pipe of a forked worker
 _LENGTH = struct.Struct(">Q")
 _READ_BYTES = 1 << 16
 _WATCH_INTERVAL_S = 0.05
@@ -135,6 +136,13 @@ class Loaded(NamedTuple):
     """The process is ready for jobs, unless `error` says why it is not."""
 
     error: str = ""
+
+
+class Forked(NamedTuple):
+    """The template has forked a worker, unless `errno` says why it could not."""
+
+    pid: int
+    errno: int = 0
 
 
 class Settled(NamedTuple):
@@ -249,6 +257,22 @@ class Channel:
     def is_forked(self) -> bool:
         """Whether this process is a copy that a job has made with fork()."""
         return os.getpid() != self._pid
+
+    def fileno(self) -> int:
+        return self._socket.fileno()
+
+    def receive_descriptors(self, count: int) -> list[int]:
+        """Wait for file descriptors from the pool. Returns none if the socket is closed."""
+        _, descriptors, _, _ = socket.recv_fds(self._socket, 1, count)
+        return descriptors
+
+    def take_over(self, descriptor: int) -> None:
+        """In a forked worker, replace the template's socket by the worker's own."""
+        os.dup2(descriptor, self.fileno(), inheritable=False)
+        os.close(descriptor)
+        self._socket.setblocking(True)
+        self._pid = os.getpid()
+        self._send_lock = threading.RLock()     # another thread may have held the template's
 
     def __iter__(self) -> Iterator[Any]:
         """Yield the pool's values until it closes the socket. A Stop goes to `on_stop` instead."""

@@ -1,6 +1,7 @@
 """Surrounds a run with the integrations of those packages that the program has imported."""
 
 import contextlib
+import importlib
 import sys
 from typing import Any
 
@@ -10,6 +11,15 @@ from raftnet.client.workers.attempts import is_clean_exit
 from raftnet.client.workers.control import control_of
 from raftnet.tasks import tracing
 from raftnet.tasks.runningjob import RunningJob
+
+_INTEGRATIONS = {tracing.PACKAGE: "spans", "sentry_sdk": "sentry", "django.db": "databases"}
+
+
+def preload() -> None:
+    """Import the integrations that `enter` will need."""
+    for package, module in _INTEGRATIONS.items():
+        if sys.modules.get(package):
+            importlib.import_module(f"raftnet.tasks.integrations.{module}")
 
 
 def are_needed(body: dict[str, Any]) -> bool:

@@ -25,7 +25,12 @@ from raftnet.errors import MalformedError
 
 
 def main() -> None:
-    """Run jobs until the pool closes the channel.
+    """Run jobs until the pool closes the channel."""
+    _run(descriptor=take_arguments(), wait_for_pool_death=isolation.take_stdin())
+
+
+def take_arguments() -> int:
+    """Apply the command-line arguments of a new interpreter, and return the channel's descriptor.
 
     The first command-line argument is the descriptor of the channel's socket. An optional second
     argument is the descriptor of multiprocessing's resource tracker in the pool's program. With a
@@ -34,7 +39,7 @@ def main() -> None:
     if len(sys.argv) > 2:
         from multiprocessing import resource_tracker
         resource_tracker._resource_tracker._fd = int(sys.argv[2])   # type: ignore[attr-defined]
-    _run(descriptor=int(sys.argv[1]), wait_for_pool_death=isolation.take_stdin())
+    return int(sys.argv[1])
 
 
 def main_if_frozen(channel_socket: socket.socket) -> None:
@@ -53,30 +58,40 @@ def _run(descriptor: int, wait_for_pool_death: Callable[[], object]) -> None:
         os.register_at_fork(after_in_child=channel.close)
     with contextlib.closing(channel), contextlib.suppress(ConnectionError):
         startup = channel.receive()
-        _serve(channel, startup)
+        function = load(channel, startup)
+        if function is not None:
+            serve(channel, startup, function)
 
 
-def _serve(channel: Channel, startup: Startup) -> None:
-    """Load the user's code and run its jobs, or tell the pool why the code cannot be loaded."""
+def load(channel: Channel, startup: Startup) -> Function | None:
+    """Load the user's code and return its function, or tell the pool why it cannot be loaded."""
     if startup.log_levels is not None:
         forwarding.forward(channel, root_level=startup.log_levels[""])
     if startup.reports_imports:
         report_imports(channel)
 
-    app = None
     try:
-        function = _load(startup)
+        function = _import_function(startup)
         functions.check_signature(function)
         if isinstance(function, Application):
-            app = function
-            functions.prepare(app)
-        endpoint = startup.endpoint
-        if startup.is_first:        # the pool answers with the cluster that it has chosen
-            channel.send(_describe_app(app, endpoint))
-            endpoint = channel.receive()
+            functions.prepare(function)
     except MalformedError as error:
         channel.send(Loaded(error=str(error)))
-        return
+        return None
+    return function
+
+
+def serve(channel: Channel, startup: Startup, function: Function) -> None:
+    """Connect to the cluster, and run jobs until the pool closes the channel."""
+    app = function if isinstance(function, Application) else None
+    endpoint = startup.endpoint
+    if startup.is_first:        # the pool answers with the cluster that it has chosen
+        try:
+            channel.send(_describe_app(app, endpoint))
+        except MalformedError as error:
+            channel.send(Loaded(error=str(error)))
+            return
+        endpoint = channel.receive()
     forwarding.adopt_levels(startup.log_levels or {})
 
     client_class = Client if app is None else WorkerClient
@@ -89,7 +104,7 @@ def _serve(channel: Channel, startup: Startup) -> None:
             runner.run()
 
 
-def _load(startup: Startup) -> Function:
+def _import_function(startup: Startup) -> Function:
     """Import the main program, call the setup function, and return the job's function.
 
     The setup must run before the module of the job's function is imported. So the usual order is:

@@ -1,0 +1,133 @@
+"""The state that forked workers inherit from their template (template.py).
+
+The workers should share the template's memory, but not its connections, buffers or random state.
+Python's `random` and raftnet's clients already renew themselves after a fork.
+"""
+
+import atexit
+import contextlib
+import gc
+import importlib
+import io
+import multiprocessing.process
+import os
+import sys
+import threading
+import weakref
+from collections.abc import Iterable
+from typing import Any, NoReturn
+
+from raftnet.client.core.logs import warn
+from raftnet.client.workers.application import Application
+from raftnet.client.workers.functions import Function
+from raftnet.errors import MalformedError
+
+_BUFFERED_FILES = (io.TextIOWrapper, io.BufferedWriter, io.BufferedRandom)
+_SENTRY_THREADS = ("sentry", "raven-sentry")        # Sentry starts these again after a fork
+
+_template_files = weakref.WeakSet[Any]()
+_template_finalizers: list[Any] = []
+
+
+# --- in the template
+
+
+def prepare(function: Function, concurrency: int) -> None:
+    """Make this process fit to be forked, after the user's code is loaded. Raises MalformedError if
+    forking is unsafe."""
+    gc.collect()
+    _refuse_event_loops()
+    if isinstance(function, Application):
+        function.preload()
+    if concurrency > 1 or "asyncio" in sys.modules:
+        importlib.import_module("raftnet.client.workers.worker.asyncjobs")
+    _close_django_connections()
+    if "sentry_sdk" in sys.modules:     # otherwise each worker would send the waiting events
+        sys.modules["sentry_sdk"].flush()
+    _warn_of_threads()
+
+    _template_finalizers.extend(weakref.finalize._registry)     # type: ignore[attr-defined]
+    _template_files.update(_unfrozen_objects(*_BUFFERED_FILES))
+    _flush(_template_files)     # otherwise each worker would write the buffered data
+    gc.freeze()                 # otherwise a worker's garbage collection would copy all objects
+
+
+def _refuse_event_loops() -> None:
+    """The workers would share a loop's selector, and take each other's events."""
+    gevent = sys.modules.get("gevent.monkey")
+    eventlet = sys.modules.get("eventlet.patcher")
+    if (gevent and gevent.saved) or (eventlet and eventlet.already_patched):
+        raise MalformedError("with --preload, the workers cannot share the event loop of gevent or "
+                             "eventlet, whose patches the imports have applied: omit --preload")
+    if "asyncio" not in sys.modules:
+        return
+    for loop in _unfrozen_objects(sys.modules["asyncio"].AbstractEventLoop):
+        if not loop.is_closed() and not loop.is_running():      # a running loop has its own thread
+            raise MalformedError("with --preload, the workers cannot share the asyncio event loop "
+                                 "that the imports have left open: close it, create it in the "
+                                 "first job, or omit --preload")
+
+
+def _close_django_connections() -> None:
+    """Close Django's connections to databases and caches, so that each worker opens its own."""
+    if "django.conf" not in sys.modules or not sys.modules["django.conf"].settings.configured:
+        return
+    if "django.core.cache" in sys.modules:
+        sys.modules["django.core.cache"].close_caches()
+    if "django.db" not in sys.modules:
+        return
+    connections = sys.modules["django.db"].connections
+    connections.close_all()
+    if sys.modules["django"].VERSION >= (5, 1):     # the first version with pools of connections
+        for connection in connections.all(initialized_only=True):
+            if hasattr(connection, "close_pool"):
+                connection.close_pool()
+
+
+def _warn_of_threads() -> None:
+    names = [repr(thread.name) for thread in threading.enumerate()
+             if thread is not threading.current_thread()
+             and not thread.name.startswith(_SENTRY_THREADS)]
+    if names:
+        warn("with --preload, the workers lack the threads that the imports have started "
+             f"({', '.join(names)}): start them in each worker, with "
+             "os.register_at_fork(after_in_child=FUNCTION), or omit --preload")
+
+
+# --- in a worker
+
+
+def renew() -> None:
+    """Give a new worker its own random state, and leave the template's cleanup to the template."""
+    if "numpy.random" in sys.modules:
+        sys.modules["numpy.random"].seed()
+    # Otherwise the first worker that exits would, for example, delete a TemporaryDirectory.
+    for finalizer in _template_finalizers:
+        finalizer.atexit = False
+    # It would also terminate the template's child processes, such as a multiprocessing.Manager.
+    multiprocessing.process._children.clear()       # type: ignore[attr-defined]
+
+
+def exit_worker() -> NoReturn:
+    """Exit as Python does, but without destroying the modules.
+
+    That would take longer than many jobs, and would close what the other workers still use."""
+    threading._shutdown()       # type: ignore[attr-defined]  # waits for the other threads
+    atexit._run_exitfuncs()
+    _flush([*_template_files, *_unfrozen_objects(*_BUFFERED_FILES)])
+    os._exit(0)
+
+
+# --- in both
+
+
+def _unfrozen_objects(*classes: type) -> list[Any]:
+    """Return all instances of these classes, except those that existed at `gc.freeze`."""
+    # Unlike isinstance, this evaluates no lazy object.
+    return [value for value in gc.get_objects() if issubclass(type(value), classes)]
+
+
+def _flush(files: Iterable[Any]) -> None:
+    for file in files:
+        with contextlib.suppress(OSError, ValueError):      # the disk is full, or it is closed
+            file.flush()
