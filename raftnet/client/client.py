@@ -129,7 +129,8 @@ class Client(Runner):
              prefetch: int | Literal["auto"] = 1, grace_s: Time = 8.0, *,
              time_limit_s: Time | None = None, concurrency: int = 1, max_jobs: int | None = None,
              setup: Callable[[], object] | str | None = None, burst: bool = False,
-             start_limit_s: Time | None = None, tracebacks: bool = True) -> None:
+             start_limit_s: Time | None = None, tracebacks: bool = True,
+             preload: bool = False) -> None:
         """Run one worker pool for several queues, which take turns. `message.queue` is the name of
         a message's queue. `function` may also be an app of raftnet.tasks. Without `queues`, the
         pool serves the app's queues, or else "default". The other arguments are those of
@@ -140,7 +141,7 @@ class Client(Runner):
         WorkerPool(served, function, processes, lease_s, prefetch,
                    grace_s, time_limit_s=time_limit_s, concurrency=concurrency, max_jobs=max_jobs,
                    setup=setup, burst=burst, start_limit_s=start_limit_s,
-                   tracebacks=tracebacks).run()
+                   tracebacks=tracebacks, preload=preload).run()
 
     def queues(self, local: str | None = None) -> list[tuple[str, int]]:
         """(name, ready messages) of every queue that holds messages, ready or not, or was

@@ -217,7 +217,8 @@ class Queue:
              lease_s: Time = 30.0, prefetch: int | Literal["auto"] = 1, grace_s: Time = 8.0, *,
              time_limit_s: Time | None = None, concurrency: int = 1, max_jobs: int | None = None,
              setup: Callable[[], object] | str | None = None, burst: bool = False,
-             start_limit_s: Time | None = None, tracebacks: bool = True) -> None:
+             start_limit_s: Time | None = None, tracebacks: bool = True,
+             preload: bool = False) -> None:
         """Call the function with each message, in a pool of processes, until Ctrl-C or SIGTERM:
 
             def mail(message):
@@ -246,6 +247,7 @@ class Queue:
         `start_limit_s`: a process whose imports and setup take longer is replaced.
         `tracebacks`: store one traceback for each place where jobs fail, for `inspect --id` and
         the dashboard. Whoever can read the queue's keys can read the data in it.
+        `preload`: run the imports and `setup` once, and fork the processes. It needs Linux.
 
         Client.work serves several queues. To stop a pool from another thread, use WorkerPool in
         raftnet.client.workers.pool, which has the same arguments, and `run` and `stop`.
@@ -253,7 +255,7 @@ class Queue:
         from raftnet.client.workers.pool import WorkerPool      # slow to load, seldom needed
         WorkerPool(self, function, processes, lease_s, prefetch, grace_s, time_limit_s=time_limit_s,
                    concurrency=concurrency, max_jobs=max_jobs, setup=setup, burst=burst,
-                   start_limit_s=start_limit_s, tracebacks=tracebacks).run()
+                   start_limit_s=start_limit_s, tracebacks=tracebacks, preload=preload).run()
 
     # --- looking at it; with `local`, as that node alone knows it, however old that is; there the
     # replicated time stands still while nothing is written

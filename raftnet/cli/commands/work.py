@@ -47,6 +47,9 @@ COMMANDS = Commands()
              "before the job's module is imported, such as django:setup"),
     argument("--start-limit", metavar="TIME", type=kinds.duration, help="replace a process whose "
              "imports and setup take longer (default: no limit, but a warning after 20s)"),
+    argument("--preload", action="store_true", help="run the imports and --setup once, and fork "
+             "the processes, which then share memory and start quickly; threads and connections do "
+             "not survive a fork; not on Windows or macOS"),
     argument("--burst", action="store_true",
              help="exit when the queues have no ready messages and no job is running"),
     argument("--reload", action="store_true", help="restart the workers when one of their source "
@@ -93,7 +96,7 @@ def work(client: Client, arguments: argparse.Namespace, output: Output) -> int:
         time_limit_s=arguments.time_limit, concurrency=arguments.concurrency,
         max_jobs=arguments.max_jobs, setup=arguments.setup, burst=arguments.burst,
         start_limit_s=arguments.start_limit, reload=arguments.reload,
-        tracebacks=not arguments.no_tracebacks,
+        tracebacks=not arguments.no_tracebacks, preload=arguments.preload,
         client_for=None if arguments.servers else client_for)
     with printed_log(output.stderr, arguments.log_format, arguments.quiet):
         try:

@@ -14,6 +14,7 @@ DISTURBANCES = ("deploy", "older code", "cancel", "outage")
 POOL = {"concurrency": [4, 30, 30], "prefetch": [3, "auto"], "processes": [2], "max_jobs": [60],
         "time_limit_s": [600], "lease_s": [600], "grace_s": [600], "start_limit_s": [600],
         "tracebacks": [False]}
+NEWER_POOL = {"preload": [True]}        # drawn last, so that a chosen seed keeps its other options
 QUEUE = {"dead_letter": ["shop/failed"], "delivery_limit": [0], "ttl": ["1h"],
          "max_messages": [1000], "max_bytes": ["10M"], "overflow": ["dead-letter"],
          "dedup_window": ["1h"], "backoff": ["100ms"], "backoff_max": ["500ms"],
@@ -92,6 +93,8 @@ def draw(seed, round_count, series_per_round):
                   for place in range(series_per_round)]
         pool = _POOL_DEFAULTS | _options(chance, POOL, share=0.6)
         rounds.append(Round(disturbance, pool, queues, series))
+    for round in rounds:
+        round.pool.update(_options(chance, NEWER_POOL, share=0.5))
     return rounds
 
 

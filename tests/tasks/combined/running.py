@@ -25,7 +25,10 @@ class Pool(Worker):
         flags = [f"--queue={name}" for name in [*round.queues, *SHARED_QUEUES]]
         for name, value in round.pool.items():
             flag = name.removesuffix("_s").replace("_", "-")
-            flags.append(f"--no-{flag}" if value is False else f"--{flag}={value}")
+            if isinstance(value, bool):
+                flags.append(f"--{flag}" if value else f"--no-{flag}")
+            else:
+                flags.append(f"--{flag}={value}")
         super().__init__(path, "mqclient.py", "work", f"{application.__name__}:app", "-s", servers,
                          f"--timeout={plans.TIMEOUT_S}", "--log-format=json", *flags)
 

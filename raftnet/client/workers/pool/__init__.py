@@ -24,6 +24,7 @@ from raftnet.client.values.times import FORMS, Time, to_seconds
 from raftnet.client.workers.channel import Program
 from raftnet.client.workers.functions import Function, describe_program, pack
 from raftnet.client.workers.pool.cluster import Cluster
+from raftnet.client.workers.pool.forking import check_can_fork
 from raftnet.client.workers.pool.log import PoolLog
 from raftnet.client.workers.pool.supervisor import Options, Supervisor
 from raftnet.client.workers.reloading import POLL_S, Sources
@@ -61,7 +62,9 @@ class WorkerPool:
                  max_jobs: int | None = None, setup: Function | str | None = None,
                  burst: bool = False, start_limit_s: Time | None = None, reload: bool = False,
                  client_for: Callable[[Endpoint], ClientBase] | None = None,
-                 tracebacks: bool = True) -> None:
+                 tracebacks: bool = True, preload: bool = False) -> None:
+        if preload:
+            check_can_fork()
         self._client, queues = _client_and_queues(messages)
         self.signal = 0
         self._options = Options(
@@ -79,7 +82,8 @@ class WorkerPool:
             burst=bool(burst),
             start_limit_s=_checked_limit(start_limit_s, "start_limit_s"),
             client_for=client_for,
-            tracebacks=bool(tracebacks))
+            tracebacks=bool(tracebacks),
+            preload=bool(preload))
         self._reloads = bool(reload)
         self._is_stopped = False
         self._is_hurried = False        # after a second signal, running jobs get no grace time

@@ -48,6 +48,7 @@ class WorkerProcess(asyncio.BufferedProtocol):
         self._loop = asyncio.get_running_loop()
         self._socket: socket.socket
         self._popen: spawning.Spawned | None = None
+        self._is_killed = False
         self._transport: Any = None
         self._resuming: asyncio.TimerHandle | None = None       # ends a pause
         self._buffer = memoryview(bytearray(_READ_BYTES))       # for each read of the socket
@@ -59,12 +60,19 @@ class WorkerProcess(asyncio.BufferedProtocol):
 
     # --- the process
 
+    @property
+    def is_orphaned(self) -> bool:
+        """Whether the process was forked by a template that has ended (forking.py)."""
+        return False
+
     async def start(self, limit_s: float | None = None) -> None:
         """Start the process, and wait until it has loaded the function.
 
         Raises MalformedError if it cannot load the function, and WorkerDiedError if it ends. If it
         is still in its imports or setup after `limit_s`, it is killed."""
-        self._spawn()
+        await self._spawn()
+        if self._is_killed:     # while it was being forked
+            self.kill()
         await self._loop.create_connection(lambda: self, sock=self._socket)
         self.send(self._startup)
         done, _ = await asyncio.wait([self._loaded], timeout=limit_s)
@@ -81,13 +89,13 @@ class WorkerProcess(asyncio.BufferedProtocol):
             await self.wait()
             raise MalformedError(loaded.error)
 
-    def _spawn(self) -> None:
+    async def _spawn(self) -> None:
         """Create the socket and the process, and start the thread that waits for its end."""
         try:
             pool_socket, worker_socket = socket.socketpair()
             with worker_socket, contextlib.ExitStack() as on_error:
                 on_error.enter_context(pool_socket)
-                self._popen = spawning.spawn(worker_socket)
+                self._popen = await self._create(worker_socket)
                 on_error.pop_all()
         except OSError as error:
             raise WorkerDiedError(f"cannot start a worker process ({error.strerror}): use fewer "
@@ -96,6 +104,9 @@ class WorkerProcess(asyncio.BufferedProtocol):
         self._socket = pool_socket
         threading.Thread(target=self._reap, args=(self._popen,), name="raftnet reaper",
                          daemon=True).start()
+
+    async def _create(self, worker_socket: socket.socket) -> spawning.Spawned:
+        return spawning.spawn(worker_socket)
 
     async def wait(self) -> WorkerDiedError:
         """Wait until the process has ended and its reports are read, and return how it ended."""
@@ -120,13 +131,19 @@ class WorkerProcess(asyncio.BufferedProtocol):
             self.send(channel.PROBE)
         elif verb == "kill":
             self.kill()
-        elif not self._closed.is_set():     # "retire": the process exits at the end of its input
+        else:
+            self.retire()
+
+    def retire(self) -> None:
+        """End the input of the process, so that it exits. Kill it if that takes too long."""
+        if not self._closed.is_set():
             with contextlib.suppress(OSError):
                 self._transport.write_eof()
             self._loop.call_later(_EXIT_S, self.kill)
 
     def kill(self) -> None:
         """Kill the process and its descendants."""
+        self._is_killed = True
         if self._popen is not None and self._popen.returncode is None:
             spawning.kill_group(self._popen)
 

@@ -13,16 +13,32 @@ import socket
 import subprocess
 import sys
 from multiprocessing.spawn import get_executable
+from typing import IO, Protocol
 
 from raftnet.client.workers.sessions import session_members
 
-# The program of a new interpreter. It reads the pool's sys.path from its stdin, and on Windows
+# The programs of a new interpreter. Each reads the pool's sys.path from its stdin, and on Windows
 # first its socket.
 _IMPORT = "from raftnet.client.workers import worker; "
-_FROM_STDIN = ("import pickle, sys; sys.path[:] = pickle.load(sys.stdin.buffer); "
-               f"{_IMPORT}worker.main()")
+_PATH_FROM_STDIN = "import pickle, sys; sys.path[:] = pickle.load(sys.stdin.buffer); "
+WORKER = f"{_PATH_FROM_STDIN}{_IMPORT}worker.main()"
+TEMPLATE = f"{_PATH_FROM_STDIN}from raftnet.client.workers.worker import template; template.main()"
 _SOCKET_FROM_STDIN = ("import pickle, socket, sys; sys.argv.append("
                       "str(socket.fromshare(pickle.load(sys.stdin.buffer)).detach())); ")
+
+
+class Spawned(Protocol):
+    """The parts of Popen that a pool uses."""
+
+    pid: int
+    returncode: int | None
+
+    @property
+    def stdin(self) -> IO[bytes] | None: ...
+
+    def kill(self) -> None: ...
+
+    def wait(self) -> object: ...
 
 
 class _FrozenWorker:
@@ -46,10 +62,7 @@ class _FrozenWorker:
         self.returncode = self._process.exitcode or 0
 
 
-Spawned = subprocess.Popen[bytes] | _FrozenWorker
-
-
-def spawn(worker_socket: socket.socket) -> Spawned:
+def spawn(worker_socket: socket.socket, program: str = WORKER) -> Spawned:
     """Start a process that gets the socket, and this interpreter's options such as -O. A new
     interpreter waits until `supervise` has sent it sys.path."""
     if getattr(sys, "frozen", False):
@@ -62,7 +75,7 @@ def spawn(worker_socket: socket.socket) -> Spawned:
     descriptors = [worker_socket.fileno()]
     if tracker:
         descriptors.append(tracker.getfd())
-    command = [get_executable(), *flags, "-P", "-c", _FROM_STDIN, *map(str, descriptors)]
+    command = [get_executable(), *flags, "-P", "-c", program, *map(str, descriptors)]
     return subprocess.Popen(command, stdin=subprocess.PIPE, pass_fds=descriptors,
                             start_new_session=True)
 
@@ -79,7 +92,7 @@ if sys.platform == "win32":
             environment = os.environ | {"__PYVENV_LAUNCHER__": python}
             python = sys._base_executable
         process = subprocess.Popen(
-            [python, *flags, "-P", "-c", _SOCKET_FROM_STDIN + _FROM_STDIN], env=environment,
+            [python, *flags, "-P", "-c", _SOCKET_FROM_STDIN + WORKER], env=environment,
             stdin=subprocess.PIPE, creationflags=subprocess.CREATE_NEW_PROCESS_GROUP)
         assert process.stdin is not None
         try:

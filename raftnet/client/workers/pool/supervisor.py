@@ -5,6 +5,7 @@ That process describes its app, which may choose the pool's queues and cluster, 
 The other processes start when the first one is ready.
 
 Each of the pool's processes has a keeper: an asyncio task that replaces the process when it ends.
+With `--preload`, a keeper first starts the template (forking.py), unless that is running.
 """
 
 import asyncio
@@ -22,11 +23,12 @@ from raftnet.client.core.clocks import clock
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.values.checks import queue_name
 from raftnet.client.workers import channel, forwarding
-from raftnet.client.workers.attempts import Cause
+from raftnet.client.workers.attempts import CRASH, Cause
 from raftnet.client.workers.channel import Deployed, Described, Program, Startup
 from raftnet.client.workers.core.jobs import Settings
 from raftnet.client.workers.pool.cluster import Cluster
 from raftnet.client.workers.pool.driver import Driver
+from raftnet.client.workers.pool.forking import ForkedProcess, TemplateProcess
 from raftnet.client.workers.pool.log import PoolLog
 from raftnet.client.workers.pool.orphans import Orphans
 from raftnet.client.workers.pool.process import (
@@ -56,6 +58,7 @@ class Options(Settings):
     start_limit_s: float | None
     client_for: Callable[[Endpoint], ClientBase] | None
     tracebacks: bool
+    preload: bool
 
 
 class Supervisor:
@@ -74,6 +77,9 @@ class Supervisor:
         self._is_serving = False        # the cluster and the queues are final
         self._is_deployed = False
         self._processes: list[WorkerProcess] = []
+        self._template: TemplateProcess | None = None       # the newest one that became ready
+        self._template_lock = asyncio.Lock()                # held while a template starts
+        self._template_watches: set[asyncio.Task[None]] = set()
         self._connecting: asyncio.Task[None]
         self._advising: asyncio.Task[None] | None = None
         self._orphans = Orphans()
@@ -119,6 +125,7 @@ class Supervisor:
         if self._advising is not None:
             self._advising.cancel()
         await self._shut_down()
+        await self._end_template()
         reaping.cancel()
         if self._error is not None:
             raise self._error
@@ -244,7 +251,7 @@ class Supervisor:
         exit_error = await self._serve(process)
         if process.worker.jobs_taken:
             return True
-        if not self._stopping.is_set():
+        if not self._stopping.is_set() and not process.is_orphaned:
             self._note_failed_start(exit_error)
             self._log.warn(f"{exit_error} before its first job; restarting it")
         return False
@@ -301,24 +308,34 @@ class Supervisor:
 
     async def _start(self, is_first: bool) -> WorkerProcess | None:
         """Return a process that is ready, or None if the pool stops first."""
+        jobs_max = self._options.max_jobs or math.inf
+        if self._options.preload:
+            template = await self._running_template()
+            if template is None:
+                return None
+            process: WorkerProcess = ForkedProcess(template, self._startup(is_first), jobs_max,
+                                                   self._on_report)
+        else:
+            process = WorkerProcess(self._startup(is_first), jobs_max, self._on_report)
+        return process if await self._make_ready(process) else None
+
+    async def _make_ready(self, process: WorkerProcess) -> bool:
+        """Start a process, and wait until it is ready. Returns False if the pool stops first."""
         if self._stopping.is_set():
-            return None
-        options = self._options
-        process = WorkerProcess(self._startup(is_first), options.max_jobs or math.inf,
-                                self._on_report)
+            return False
         self._processes.append(process)
         watching = asyncio.create_task(self._report_slow_start(process))
         try:
-            await process.start(options.start_limit_s)
+            await process.start(self._options.start_limit_s)
         except (WorkerDiedError, MalformedError):
             self._processes.remove(process)
             if self._stopping.is_set():
-                return None
+                return False
             raise
         finally:
             watching.cancel()
         self._reap_orphans()        # so that Orphans learns the new process group
-        return process
+        return True
 
     def _startup(self, is_first: bool) -> Startup:
         """Return the settings for a new process. A replacement of the first process deploys the
@@ -348,6 +365,41 @@ class Supervisor:
             self._log.warn(f"worker process {process.pid} is still in its imports or setup after "
                            f"{clock() - began:.0f} s; --start-limit replaces one that hangs")
             await asyncio.sleep(_SLOW_AGAIN_S)
+
+    # --- the template
+
+    async def _running_template(self) -> TemplateProcess | None:
+        """Return the template, and start one if necessary. Returns None if the pool stops first."""
+        async with self._template_lock:
+            if self._template is None or self._template.has_ended:
+                template = TemplateProcess(self._startup(is_first=False), self._on_report)
+                if not await self._make_ready(template):
+                    return None
+                self._processes.remove(template)
+                self._template = template
+                watch = asyncio.create_task(self._watch_template(template))
+                self._template_watches.add(watch)
+                watch.add_done_callback(self._template_watches.discard)
+            return self._template
+
+    async def _watch_template(self, template: TemplateProcess) -> None:
+        """When a template dies, replace the workers after their jobs, because they may rely on the
+        template's child processes, and nobody reports their exit statuses."""
+        died = await template.wait()
+        if self._stopping.is_set():
+            return
+        how = str(died).removeprefix(CRASH)
+        self._log.warn(f"the preloaded process {how}; replacing the workers after their jobs")
+        for process in self._processes:
+            if process.is_orphaned and process.worker in self._driver.core.workers:
+                self._driver.core.retire(process.worker)
+        self._driver.turn()
+
+    async def _end_template(self) -> None:
+        """Let the template exit. Call it after the workers, whose exit statuses it reports."""
+        if self._template is not None:
+            self._template.retire()
+        await asyncio.gather(*self._template_watches)
 
     # --- shutting down
 
