@@ -12,7 +12,7 @@ SCHEMATHESIS=schemathesis==4.32.5
 BUILD=build==1.6.1
 BOTO3=(boto3==1.45.8 botocore==1.45.8)
 DATABASE_LIBRARIES=(psycopg==3.3.11 psycopg-binary==3.3.11 psycopg2-binary==2.9.13
-                    sqlalchemy==2.1.10)
+                    psycopg-pool==3.3.4 sqlalchemy==2.1.10)
 slots=1
 started=0
 idle_pids=()            # indexed by the number of the check

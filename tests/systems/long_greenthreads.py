@@ -145,6 +145,17 @@ class GreenPoolTest(unittest.TestCase):
         self.check("-W", "ignore", os.path.join(ROOT, "mqclient.py"), "work", "jobs:{}", "--quiet",
                    "--processes", "2")
 
+    def test_preloading_is_refused(self):
+        for patch in PATCHES.values():
+            folder = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="raftnet-")))
+            (folder / "jobs.py").write_text(patch + JOBS, "utf-8")
+            ended = subprocess.run(
+                [sys.executable, os.path.join(ROOT, "mqclient.py"), "work", "jobs:plain",
+                 "--preload", "-s", self.cluster.addresses[0]],
+                cwd=folder, capture_output=True, text=True, timeout=120, check=False)
+            self.assertEqual(ended.returncode, 2)
+            self.assertRegex(ended.stderr, "gevent or eventlet.*omit --preload")
+
 
 if __name__ == "__main__":
     unittest.main()

@@ -110,5 +110,8 @@ class SentryTest(ProjectCase):
     def test_one_job_at_a_time(self):
         self.check()
 
+    def test_preloaded_workers(self):
+        self.check("--preload", "--max-jobs", "3")
+
     def test_threads_and_an_event_loop(self):
         self.check("--concurrency", "8")
