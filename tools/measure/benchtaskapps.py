@@ -131,6 +131,17 @@ def drive(jobs: int, calls: int, job: list[Any], workers: list[int], path: str) 
     Path(path).write_text(str(time.monotonic() - began))
 
 
+def drive_serially(jobs: int, job: list[Any], path: str) -> None:
+    """Write the seconds that the jobs take to a file. Each job waits for the last one's result."""
+    send("work", 0, 10)()
+    os.truncate(_tally(), 0)
+    began = time.monotonic()
+    for _ in range(jobs):
+        if not send(*job)():
+            raise RuntimeError("a job has no result")
+    Path(path).write_text(str(time.monotonic() - began))
+
+
 if _RUN:
     app, send = {"celery": _celery, "dramatiq": _dramatiq, "dbos": _dbos}.get(
         _RUN["system"], _raftnet)()

@@ -16,6 +16,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from raftnet.client import Client
 from raftnet.errors import RaftnetError
 from tools.measure.benchcheckouts import Figures, alternate, checkout_of, cluster_of
 from tools.measure.benchusage import descendants, total_cpu_s
@@ -29,12 +30,13 @@ class Load(NamedTuple):
     jobs: int
     name: str
     args: tuple[int, ...]
+    is_serial: bool = False     # whether each job is enqueued after the result of the one before
 
 
 LOADS = {"empty": Load(4_000, "work", (0, 10)), "blocking": Load(300, "work", (50, 10)),
          "threads": Load(4_000, "work", (50, 10)), "flows": Load(200, "steps", (10, 100)),
          "steps": Load(1, "steps", (1_000, 100)), "large-steps": Load(1, "steps", (100, 10_000)),
-         "fan-out": Load(1, "fan", (1_000,))}
+         "fan-out": Load(1, "fan", (1_000,)), "lone": Load(1_000, "work", (0, 10), is_serial=True)}
 # dramatiq has no workflows, and Celery's client recurses along a chain.
 PEERS = [f"{name}:{system}" for name, load in LOADS.items()
          for system in ("celery", "dramatiq", "dbos")
@@ -88,18 +90,33 @@ class _TaskRun(Run):
         return self._drive(LOADS[load], pids + [each for pid in pids for each in descendants(pid)])
 
     def _drive(self, load: Load, workers: list[int]) -> Figures:
-        (jobs, name, args), scale = load, self._arguments.scale
+        (jobs, name, args, is_serial), scale = load, self._arguments.scale
         if jobs > 1:
             jobs = max(2, round(jobs * scale))
         else:
             args = max(1, round(args[0] * scale)), *args[1:]
         calls, seconds = jobs * (1 if name == "work" else args[0]), self._folder / "seconds"
-        client = self._start([sys.executable, *_call(
-            f"drive({jobs}, {calls}, {[name, *args]}, {workers}, {str(seconds)!r})")])
+        if is_serial:
+            program = f"drive_serially({jobs}, {[name, *args]}, {str(seconds)!r})"
+        else:
+            program = f"drive({jobs}, {calls}, {[name, *args]}, {workers}, {str(seconds)!r})"
+        entries_before = self._log_entries()
+        client = self._start([sys.executable, *_call(program)])
         self._wait(lambda: client.poll() is not None, "the results are there")
         if client.returncode or self._done() != calls:
             raise self._failure(f"{self._done()} of {calls} calls were made")
-        return {"calls": calls, "calls_per_s": round(calls / float(seconds.read_text()))}
+        rate = calls / float(seconds.read_text())
+        figures: Figures = {"calls": calls, "calls_per_s": round(rate)}
+        if is_serial and self._kind not in PEERS:
+            entries = self._log_entries() - entries_before
+            figures["log_entries_per_call"] = round(entries / calls, 2)
+        return figures
+
+    def _log_entries(self) -> int:
+        if self._kind in PEERS:
+            return 0
+        with Client(self._settings["servers"]) as client:
+            return client.leader_status().commit_index
 
     def _done(self) -> int:
         return os.fstat(self._tally.fileno()).st_size

@@ -89,6 +89,11 @@ def memory_bytes(pid: int, peak: bool = False) -> int:
     return 1024 * _figure(pid, "status", "VmHWM" if peak else "VmRSS")
 
 
+def proportional_bytes(pid: int) -> int:
+    """Return the memory of a process and its descendants, with shared pages counted once (PSS)."""
+    return round(1024 * _total(lambda each: _figure(each, "smaps_rollup", "Pss"), [pid]))
+
+
 def child_peak_bytes(pid: int) -> int:
     """Return the most memory that a running child of a process adds to the process's own. That is
     the peak of another program, or the memory that a fork does not share with its parent now."""
