@@ -15,12 +15,14 @@ from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 
 from raftnet.client import Client, ErrorCode, JobError, LeasedMessage
+from raftnet.client.calls import keys
 from raftnet.client.core.logs import warn
+from raftnet.client.running import perform
 from raftnet.client.values.checks import milliseconds
 from raftnet.client.values.endings import reason_of
 from raftnet.client.workers.attempts import Policy
 from raftnet.client.workers.loops import in_thread
-from raftnet.errors import MalformedError, RefusedError
+from raftnet.errors import MalformedError, RaftnetError, RefusedError
 from raftnet.tasks import sending
 from raftnet.tasks.app import App
 from raftnet.tasks.calls import Call, read_body
@@ -63,6 +65,7 @@ _DEFAULTS: dict[str, Any] = {
 # The lowest Django priority in each of raftnet's priorities 1 to 7. Anything lower becomes 0.
 _PRIORITY_THRESHOLDS = (-50, -10, 0, 1, 10, 50, 100)
 _ID_DIGITS_MAX = 19     # any number with this many digits fits into a message's 64-bit id
+_CONNECT_S = 0.1        # how long a forked worker tries to connect before its first job
 
 
 class Backend(BaseTaskBackend):
@@ -282,6 +285,7 @@ class _DjangoApp(App):
         self._task_queues.clear()       # the queue "default" is served only if something names it
         self._deployment = Deployment(self._owner_name)
         self._is_prepared = False       # whether `prepare` has imported the modules `tasks`
+        self._is_preloaded = False
 
     def _owner_name(self) -> str:
         """Return the name by which this app recognizes its schedules in the cluster.
@@ -368,6 +372,19 @@ class _DjangoApp(App):
             except Exception as error:      # noqa: BLE001  # it may be for another task library
                 self._deployment.is_complete = False
                 warn(f"cannot import {name}, so no schedule is removed: {reason_of(error)}")
+
+    def preload(self) -> None:
+        super().preload()
+        self._is_preloaded = True
+
+    def attach(self, client: Client) -> None:
+        """A forked worker also connects while it waits for its turn, because every Django task
+        begins with a read. Any key will do for finding the leader."""
+        super().attach(client)
+        if self._is_preloaded:
+            read = keys.get(self._owner_name(), None)._replace(wait_s=_CONNECT_S - client.timeout_s)
+            with contextlib.suppress(RaftnetError):
+                perform(client, lambda _: read)
 
     def deploy(self) -> None:
         """Apply the declared settings and schedules. If there are none, tolerate missing rights."""

@@ -4,14 +4,14 @@ import contextlib
 import statistics
 import subprocess
 import sys
-import time
 
 from tests.support import timelimits
 from tests.systems.long_frameworks import LIMIT_S, WORK, ProjectCase
 from tools.measure.benchusage import MIB, proportional_bytes, total_cpu_s
 from tools.processes import HOST, LocalCluster, free_ports, port_is_taken, wait_until
 
-RUNS = 5
+RUNS = 3
+RATE_RUNS = 25
 SETTINGS = """
 from project.settings.dev import *
 DEBUG = False
@@ -87,10 +87,11 @@ class WagtailPoolsTest(ProjectCase):
         self.write("tally", "")
         self.python("-c", f"from with_{system} import enqueue\nfor _ in range({count}): enqueue()")
 
-    def time_when_done(self, count):
+    def until_done(self, count):
+        """Return the status of the tally, which has one byte for each job."""
         wait_until(lambda: (self.folder / "tally").stat().st_size >= count, LIMIT_S,
                    f"{count} jobs are done")
-        return time.monotonic()
+        return (self.folder / "tally").stat()
 
     def usage(self, system, ready_text, *words):
         """Return the CPU time of the start, and the memory after 1,000 jobs."""
@@ -98,14 +99,14 @@ class WagtailPoolsTest(ProjectCase):
             wait_until(lambda: ready_text in (self.folder / "log").read_text(), LIMIT_S, ready_text)
             start_cpu_s = total_cpu_s([pool.pid])
             self.enqueue(system, 1000)
-            self.time_when_done(1000)
+            self.until_done(1000)
             return {"start_cpu_s": start_cpu_s, "mib": proportional_bytes(pool.pid) / MIB}
 
     def rate(self, system, *words):
-        self.enqueue(system, 210)
+        self.enqueue(system, 65)
         with self.running(sys.executable, *words):
-            began = self.time_when_done(10)
-            return {"jobs_per_s": 200 / (self.time_when_done(210) - began)}
+            first, last = self.until_done(5), self.until_done(65)
+        return {"jobs_per_s": (last.st_size - first.st_size) / (last.st_mtime - first.st_mtime)}
 
     def test_eight_workers(self):
         runs = [{"default": self.usage("raftnet", "started 8", *POOL, "--processes=8"),
@@ -121,7 +122,7 @@ class WagtailPoolsTest(ProjectCase):
     def test_a_new_process_for_each_job(self):
         options = "--processes=1", "--preload", "--max-jobs=1"
         runs = [{"preload": self.rate("raftnet", *POOL, *options),
-                 "rq": self.rate("rq", "with_rq.py")} for _ in range(RUNS)]
+                 "rq": self.rate("rq", "with_rq.py")} for _ in range(RATE_RUNS)]
         print_medians(runs)
         timelimits.at_least("jobs per second with --preload --max-jobs 1, relative to RQ",
                             median_ratio(runs, "jobs_per_s", "rq"), 1)

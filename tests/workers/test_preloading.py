@@ -10,7 +10,7 @@ from raftnet.client import MalformedError, RaftnetError
 from raftnet.client.workers.pool import WorkerPool, forking, supervisor
 from tests.cli.commandlines import ROOT
 from tests.workers import test_reloading
-from tests.workers.pools import PoolCase, ProgramCase, is_running
+from tests.workers.pools import LIMIT_S, PoolCase, ProgramCase, is_running
 from tools.measure.benchusage import descendants
 
 linux = unittest.skipUnless(sys.platform == "linux", "--preload and its tests need Linux")
@@ -50,7 +50,8 @@ class Inheritance(PreloadCase):
         seen = self.evaluate("importer = os.getpid()", "importer, os.getpid(), random.random()")
         importers, pids, numbers = map(set, zip(*seen))
         self.assertEqual((len(importers), len(pids - importers), len(numbers)), (1, 3, 3))
-        self.assertFalse(any(map(is_running, importers | pids)))
+        self.assertFalse(any(map(is_running, importers)))
+        self.until_gone(pids)
         self.assertEqual(self.warnings(), [])
 
     def test_a_client_of_the_import_works_in_each_worker(self):
@@ -100,6 +101,35 @@ class Endings(PreloadCase):
             "helpers die": ["the worker process was killed by SIGKILL"],
             "evaluate os._exit(3)": ["the worker process exited with status 3"],
             "hang": ["time limit"]}))
+
+    def start_last_job(self):
+        """Return a pool whose worker runs its last job, the template, and the waiting successor."""
+        self.queue.enqueue_batch([PARENT, "pid", "wait", "pid"])
+        pool = self.start_pool(max_jobs=3, grace_s=600)
+        template, worker, _ = (self.next_seen() for _ in range(3))
+        (successor,) = self.until(lambda: set(descendants(template)) - {worker}, "it is forked")
+        return pool, template, successor
+
+    def test_a_successor_is_forked_early_and_waits_for_its_turn(self):
+        _, _, successor = self.start_last_job()
+        self.assertEqual(self.queue.size().messages, 1)
+        self.client.queue("go").enqueue("")
+        self.assertEqual(self.next_seen(), successor)
+
+    def test_a_successor_that_dies_costs_no_attempt(self):
+        _, _, successor = self.start_last_job()
+        os.kill(successor, signal.SIGKILL)
+        self.client.queue("go").enqueue("")
+        self.assertNotEqual(self.next_seen(), successor)
+        self.assertEqual(self.reasons(), {})
+
+    def test_a_shutdown_ends_the_successor(self):
+        pool, template, successor = self.start_last_job()
+        pool.stop()
+        self.until_gone([successor])
+        self.client.queue("go").enqueue("")
+        pool.ended.result(LIMIT_S)
+        self.assertEqual((self.reasons("jobs"), is_running(template)), ({"pid": []}, False))
 
     def test_a_killed_pool_leaves_no_process_and_loses_no_job(self):
         self.queue.configure(delivery_limit=2, backoff=0)

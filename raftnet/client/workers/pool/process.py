@@ -43,6 +43,8 @@ class WorkerProcess(asyncio.BufferedProtocol):
         self.pid = 0
         # Whether it has sent Described, which the first process does after its imports and setup.
         self.is_described = False
+        # Set when the process has been sent its last job, or has closed its socket.
+        self.leaving = asyncio.Event()
         self._startup = startup
         self._on_report = on_report
         self._loop = asyncio.get_running_loop()
@@ -125,6 +127,8 @@ class WorkerProcess(asyncio.BufferedProtocol):
         if job is not None:
             if cause is None:       # "start"
                 self.send(channel.fields_of(job.message))
+                if not self.worker.jobs_left:
+                    self.leaving.set()
             else:                   # "stop"
                 self.send(channel.Stop(job.message.delivery, cause))
         elif verb == "probe":
@@ -175,6 +179,7 @@ class WorkerProcess(asyncio.BufferedProtocol):
     def connection_lost(self, _: Exception | None) -> None:
         self.worker.jobs_left = 0
         self._closed.set()
+        self.leaving.set()
         # After a failed write, asyncio stops reading, although reports may be left in the socket.
         with contextlib.suppress(OSError):
             while count := self._socket.recv_into(self._buffer):

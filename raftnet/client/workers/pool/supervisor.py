@@ -234,7 +234,12 @@ class Supervisor:
         while True:
             has_worked = False
             if process is not None:     # None after a failed restart
+                forking = asyncio.create_task(self._fork_successor(process, is_first))
                 has_worked = await self._serve_until_exit(process)
+                process = await forking
+            if process is not None:
+                pause_s = PAUSE_S_MIN
+                continue
             if self._stopping.is_set():
                 return
             if has_worked:
@@ -382,6 +387,16 @@ class Supervisor:
                 watch.add_done_callback(self._template_watches.discard)
             return self._template
 
+    async def _fork_successor(self, process: WorkerProcess, is_first: bool) -> WorkerProcess | None:
+        """With --preload and --max-jobs, prepare the next process while this one runs its last job.
+
+        Otherwise, or if that fails, return None, and the keeper restarts the process as usual."""
+        await process.leaving.wait()
+        if self._options.preload and process.worker.jobs_taken == self._options.max_jobs:
+            with contextlib.suppress(WorkerDiedError, MalformedError):
+                return await self._start(is_first)
+        return None
+
     async def _watch_template(self, template: TemplateProcess) -> None:
         """When a template dies, replace the workers after their jobs, because they may rely on the
         template's child processes, and nobody reports their exit statuses."""
@@ -391,8 +406,12 @@ class Supervisor:
         how = str(died).removeprefix(CRASH)
         self._log.warn(f"the preloaded process {how}; replacing the workers after their jobs")
         for process in self._processes:
-            if process.is_orphaned and process.worker in self._driver.core.workers:
+            if not process.is_orphaned:
+                continue
+            if process.worker in self._driver.core.workers:
                 self._driver.core.retire(process.worker)
+            else:       # it is starting, or waits to take over
+                process.kill()
         self._driver.turn()
 
     async def _end_template(self) -> None:

@@ -10,12 +10,11 @@ import gc
 import importlib
 import io
 import multiprocessing.process
-import os
 import sys
 import threading
 import weakref
 from collections.abc import Iterable
-from typing import Any, NoReturn
+from typing import Any
 
 from raftnet.client.core.logs import warn
 from raftnet.client.workers.application import Application
@@ -37,10 +36,7 @@ def prepare(function: Function, concurrency: int) -> None:
     forking is unsafe."""
     gc.collect()
     _refuse_event_loops()
-    if isinstance(function, Application):
-        function.preload()
-    if concurrency > 1 or "asyncio" in sys.modules:
-        importlib.import_module("raftnet.client.workers.worker.asyncjobs")
+    _import_for_jobs(function, concurrency)
     _close_django_connections()
     if "sentry_sdk" in sys.modules:     # otherwise each worker would send the waiting events
         sys.modules["sentry_sdk"].flush()
@@ -50,6 +46,16 @@ def prepare(function: Function, concurrency: int) -> None:
     _template_files.update(_unfrozen_objects(*_BUFFERED_FILES))
     _flush(_template_files)     # otherwise each worker would write the buffered data
     gc.freeze()                 # otherwise a worker's garbage collection would copy all objects
+
+
+def _import_for_jobs(function: Function, concurrency: int) -> None:
+    """Import the modules that each worker would otherwise load for its first job."""
+    if isinstance(function, Application):
+        function.preload()
+    if concurrency > 1 or "asyncio" in sys.modules:
+        importlib.import_module("raftnet.client.workers.worker.asyncjobs")
+    if "django.db.models" in sys.modules:
+        importlib.import_module("django.db.models.sql.compiler")
 
 
 def _refuse_event_loops() -> None:
@@ -108,14 +114,13 @@ def renew() -> None:
     multiprocessing.process._children.clear()       # type: ignore[attr-defined]
 
 
-def exit_worker() -> NoReturn:
-    """Exit as Python does, but without destroying the modules.
+def finish_worker() -> None:
+    """Do what Python does at its exit, except for destroying the modules.
 
     That would take longer than many jobs, and would close what the other workers still use."""
     threading._shutdown()       # type: ignore[attr-defined]  # waits for the other threads
     atexit._run_exitfuncs()
     _flush([*_template_files, *_unfrozen_objects(*_BUFFERED_FILES)])
-    os._exit(0)
 
 
 # --- in both

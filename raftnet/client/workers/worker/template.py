@@ -68,7 +68,15 @@ def _run_worker(channel: Channel, request: Request, function: Function) -> None:
         os.register_at_fork(after_in_child=status_pipe.close)
         with contextlib.closing(channel), contextlib.suppress(ConnectionError):
             worker.serve(channel, channel.receive(), function)
-        inheritance.exit_worker()
+        inheritance.finish_worker()
+        # The next worker need not wait until the system has freed this one's memory.
+        _report_exit(request.status, 0)
+        os._exit(0)
+
+
+def _report_exit(status_pipe: int, exit_status: int) -> None:
+    with contextlib.suppress(BrokenPipeError):      # the pool reads only the first report
+        os.write(status_pipe, EXIT_STATUS.pack(exit_status))
 
 
 class _Forker:
@@ -123,7 +131,7 @@ class _Forker:
             ended_pid, status = os.waitpid(pid, os.WNOHANG)
             if ended_pid:
                 pipe = self._status_pipes.pop(pid)
-                os.write(pipe, EXIT_STATUS.pack(os.waitstatus_to_exitcode(status)))
+                _report_exit(pipe, os.waitstatus_to_exitcode(status))
                 os.close(pipe)
 
     def close(self) -> None:
