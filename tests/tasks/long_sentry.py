@@ -3,6 +3,8 @@
 import json
 import subprocess
 import sys
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 from tests.systems.long_frameworks import LIMIT_S, WORK, ProjectCase
 from tools.processes import wait_until
@@ -65,6 +67,41 @@ plain_task, awaited_task = task(plain), task(awaited)
 NAMES = "plain", "awaited", "shop.tasks.plain", "shop.tasks.awaited"
 ATTEMPTS = {"raise": [1, 2], "reject": [1], "result": [1], "retry always": [2], "retry": [],
             "wait": [], "cancel": [], "return": []}
+PRELOADED = """
+import os, sentry_sdk
+sentry_sdk.init(os.environ["DSN"], shutdown_timeout=60)
+sentry_sdk.capture_message("import")
+
+def run(message):
+    sentry_sdk.capture_message("job")
+    sentry_sdk.flush()
+"""
+
+
+class Receiver(BaseHTTPRequestHandler):
+    """Notes the connection of each event, and keeps connections open."""
+
+    protocol_version = "HTTP/1.1"
+
+    def do_POST(self):
+        self.rfile.read(int(self.headers["Content-Length"]))
+        self.server.connections.append(self)
+        self.send_response_only(204)
+        self.end_headers()
+
+
+class PreloadedTransportTest(ProjectCase):
+    def test_each_process_sends_its_own_event_on_its_own_connection(self):
+        server = self.enterContext(ThreadingHTTPServer(("127.0.0.1", 0), Receiver))
+        server.connections = []
+        threading.Thread(target=server.serve_forever).start()
+        self.addCleanup(server.shutdown)
+        self.write("jobs.py", PRELOADED)
+        self.client.queue("default").enqueue_batch(["a", "b"])
+        ended = self.python(*WORK, "jobs:run", "--preload", "--max-jobs=1", "--burst", "--quiet",
+                            DSN=f"http://key@127.0.0.1:{server.server_port}/1")
+        self.assertNotIn("--preload", ended.stderr)
+        self.assertEqual((len(server.connections), len(set(server.connections))), (3, 3))
 
 
 class SentryTest(ProjectCase):

@@ -22,7 +22,6 @@ from raftnet.client.workers.functions import Function
 from raftnet.errors import MalformedError
 
 _BUFFERED_FILES = (io.TextIOWrapper, io.BufferedWriter, io.BufferedRandom)
-_SENTRY_THREADS = ("sentry", "raven-sentry")        # Sentry starts these again after a fork
 
 _template_files = weakref.WeakSet[Any]()
 _template_finalizers: list[Any] = []
@@ -38,8 +37,7 @@ def prepare(function: Function, concurrency: int) -> None:
     _refuse_event_loops()
     _import_for_jobs(function, concurrency)
     _close_django_connections()
-    if "sentry_sdk" in sys.modules:     # otherwise each worker would send the waiting events
-        sys.modules["sentry_sdk"].flush()
+    _renew_sentry_transport()
     _warn_of_threads()
 
     _template_finalizers.extend(weakref.finalize._registry)     # type: ignore[attr-defined]
@@ -90,14 +88,34 @@ def _close_django_connections() -> None:
                 connection.close_pool()
 
 
+def _renew_sentry_transport() -> None:
+    """Send the events of the imports, and give Sentry an unused transport. With a used one, the
+    workers would share its connection, and leave their events to a thread that they lack."""
+    sentry = sys.modules.get("sentry_sdk")
+    if sentry is None:
+        return
+    if hasattr(sentry, "get_client"):
+        client = sentry.get_client()
+    else:       # sentry-sdk 1
+        client = sentry.Hub.current.client
+    if client is not None and client.transport is not None:
+        client.flush()
+        client.transport = sentry.transport.make_transport(client.options)
+
+
 def _warn_of_threads() -> None:
     names = [repr(thread.name) for thread in threading.enumerate()
-             if thread is not threading.current_thread()
-             and not thread.name.startswith(_SENTRY_THREADS)]
+             if thread is not threading.current_thread() and not _belongs_to_sentry(thread)]
     if names:
         warn("with --preload, the workers lack the threads that the imports have started "
              f"({', '.join(names)}): start them in each worker, with "
              "os.register_at_fork(after_in_child=FUNCTION), or omit --preload")
+
+
+def _belongs_to_sentry(thread: threading.Thread) -> bool:
+    """Return whether this is one of the threads that Sentry starts again after a fork."""
+    target = getattr(thread, "_target", None)
+    return str(getattr(target, "__module__", "")).startswith("sentry_sdk.")
 
 
 # --- in a worker
