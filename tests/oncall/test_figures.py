@@ -225,6 +225,14 @@ class ManyTasksTest(FiguresCase):
             done = {figures.outcomes["done"] for figures in record.tasks.values()}
             self.assertEqual((record.pool.state, done), ("exited", {12}))
 
+    async def test_refused_totals_are_written_with_the_next_update(self):
+        await self.run_tasks(figurekeys.TOTALS_S)
+        self.is_full = True
+        await self.run_tasks(6)
+        self.is_full = False
+        await self.run_for(10)
+        self.assertEqual({each.outcomes["done"] for each in self.figures().tasks().values()}, {33})
+
     async def test_a_killed_pool_is_silent_as_soon_as_its_update_is_overdue(self):
         await self.run_tasks(2)
         self.now += 17

@@ -52,9 +52,9 @@ class Workflows:
         return [message.text for message in self.client.queue(self.log).dequeue_many(1000)]
 
     def new_keys(self):
-        """Return the kinds of the new keys, except the tracebacks that a pool stores."""
+        """Return the kinds of the new keys, except a pool's tracebacks and figures."""
         return sorted(key.split("/")[-2] for key in set(self.client.kv) - self.keys
-                      if "/tracebacks/" not in key)
+                      if "/tracebacks/" not in key and "/raftnet.pools/" not in key)
 
     def sleeper(self):
         """Return the message of the job that sleeps for an hour."""

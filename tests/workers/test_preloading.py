@@ -17,7 +17,7 @@ linux = unittest.skipUnless(sys.platform == "linux", "--preload and its tests ne
 
 # The job reports the value of the expression in its message.
 SHOP = """
-import atexit, logging, os, random, tempfile, threading, time
+import atexit, logging, os, random, signal, tempfile, threading
 {imports}
 def run(message):
     message.client.queue("seen").enqueue(json=eval(message.text))
@@ -74,11 +74,12 @@ class Inheritance(PreloadCase):
                       "bool(atexit.register(later[0].write, 'exit '))")
         self.assertCountEqual(path.read_text().split(), ["import"] + ["job", "exit"] * 3)
 
-    def test_a_temporary_folder_and_a_manager_last_as_long_as_the_pool(self):
+    def test_a_temporary_folder_and_a_child_process_last_as_long_as_the_pool(self):
         imports = ("import multiprocessing\nfolder = tempfile.TemporaryDirectory()\n"
-                   "manager = multiprocessing.get_context('fork').Manager()")
-        seen = self.evaluate(imports, "folder.name, os.listdir(folder.name), len(manager.list())")
-        self.assertEqual(seen, [[seen[0][0], [], 0]] * 3)
+                   "child = multiprocessing.get_context('fork').Process(target=signal.pause, "
+                   "daemon=True)\nchild.start()\nfrom tests.workers.pools import is_running")
+        seen = self.evaluate(imports, "folder.name, os.listdir(folder.name), is_running(child.pid)")
+        self.assertEqual(seen, [[seen[0][0], [], True]] * 3)
         self.assertFalse(os.path.exists(seen[0][0]))
 
     def test_the_logs_of_the_import_and_of_jobs_reach_the_pool_once(self):

@@ -96,7 +96,7 @@ class Programs(ProgramsCase):
         self.client = self.enterContext(Client([cluster.node().address]))
 
     def test_they_are_short(self) -> None:
-        self.assertEqual(set(self.texts), {"pool", "crawl"})
+        self.assertEqual(set(self.texts), {"pool", "crawl", "database"})
         for name, text in self.texts.items():
             self.assertLess(len(text.splitlines()), _LINES_MAX, name)
 

@@ -281,11 +281,12 @@ class AsyncRunner(ClientBase):
 
     async def _ask(self, question: Question) -> Any:
         """Ask the leader, or the node that the question names, and return the result."""
-        kind, body, reply_kind, read, address, of_leader, wait_s, shard, about, while_value = question
+        kind, body, reply_kind, read, address, of_leader, wait_s, shard, about, _ = question
         caller, limit_s = self._caller, wait_s + self._timeout_s
         if kind == _WATCH:
             nodes = self._routes.owner_of(slot_of(decode_watch(body).name))
-            event = await _next_change(self._for_this_loop.at(nodes), body, while_value, wait_s)
+            link = self._for_this_loop.at(nodes)
+            event = await _next_change(link, body, question.while_value, wait_s)
             return None if event is None else read(caller, event)
         if kind == PAUSE:
             return await asyncio.sleep(wait_s)

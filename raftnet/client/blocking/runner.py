@@ -227,11 +227,11 @@ class Runner(ClientBase):
 
     def _ask(self, question: Question) -> Any:
         """Send a question and return its result."""
-        kind, body, reply_kind, read, address, of_leader, wait_s, shard, about, while_value = question
+        kind, body, reply_kind, read, address, of_leader, wait_s, shard, about, _ = question
         if kind == PAUSE:
             return time.sleep(wait_s)
         if kind == _WATCH:
-            event = self._next_change(body, while_value, clock() + wait_s)
+            event = self._next_change(body, question.while_value, clock() + wait_s)
             return None if event is None else read(self._caller, event)
         deadline = clock() + wait_s + self._timeout_s
         if address is None:

@@ -237,7 +237,7 @@ class Supervisor:
                 forking = asyncio.create_task(self._fork_successor(process, is_first))
                 has_worked = await self._serve_until_exit(process)
                 process = await forking
-            if process is not None:
+            if process is not None:     # the successor is ready
                 pause_s = PAUSE_S_MIN
                 continue
             if self._stopping.is_set():
@@ -322,7 +322,9 @@ class Supervisor:
                                                    self._on_report)
         else:
             process = WorkerProcess(self._startup(is_first), jobs_max, self._on_report)
-        return process if await self._make_ready(process) else None
+        if not await self._make_ready(process):
+            return None
+        return process
 
     async def _make_ready(self, process: WorkerProcess) -> bool:
         """Start a process, and wait until it is ready. Returns False if the pool stops first."""

@@ -128,7 +128,7 @@ def renew() -> None:
     # Otherwise the first worker that exits would, for example, delete a TemporaryDirectory.
     for finalizer in _template_finalizers:
         finalizer.atexit = False
-    # It would also terminate the template's child processes, such as a multiprocessing.Manager.
+    # It would also terminate the template's daemonic child processes.
     multiprocessing.process._children.clear()       # type: ignore[attr-defined]
 
 
