@@ -29,7 +29,8 @@ class OnePlaceTest(unittest.TestCase):
         self.assertEqual(pool.wait(WAIT_S), 0)
         took_s = time.monotonic() - began
         self.assertEqual(client.queue("jobs.dead").size().messages, JOBS)
-        _figures, (key, version, value) = client.kv_list()
+        ((key, version, value),) = (item for item in client.kv_list()
+                                    if b"/raftnet.pools/" not in item[0])
         with client.watch(prefix=key, from_index=index) as events:
             writes, last = next(each for each in enumerate(events, 1) if each[1].version == version)
         self.assertFalse(last.listed)       # so the watch has seen every write
