@@ -247,7 +247,8 @@ class Queue:
         `start_limit_s`: a process whose imports and setup take longer is replaced.
         `tracebacks`: store one traceback for each place where jobs fail, for `inspect --id` and
         the dashboard. Whoever can read the queue's keys can read the data in it.
-        `preload`: run the imports and `setup` once, and fork the processes. It needs Linux.
+        `preload`: run the imports and `setup` once, and fork the processes; not on Windows or
+        macOS. Threads and connections do not survive a fork.
 
         Client.work serves several queues. To stop a pool from another thread, use WorkerPool in
         raftnet.client.workers.pool, which has the same arguments, and `run` and `stop`.
