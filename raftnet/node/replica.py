@@ -348,6 +348,8 @@ class Replica:
                 self.applier.apply()
             if raft.news:
                 self._heed_news()
+            if raft.reads_done:
+                self._confirm_reads()
         self._answer()
         if self.access.ending and not self._owes_answers:
             self.access.close_some()        # an admin that revokes its own token has its reply
@@ -441,10 +443,15 @@ class Replica:
         if raft.doubted is not None:
             self.snapshots.scrub.doubted(raft.doubted)
             raft.doubted = None
-        reads, raft.reads_done = raft.reads_done, []
+        self.state.due_ms = 0
+
+    def _confirm_reads(self) -> None:
+        """Pass on the reads whose round has ended. Unlike news, they change no deadline."""
+        raft = self.state.raft
+        reads = raft.reads_done
+        raft.reads_done = []
         for token, index in reads:
             self.reads.confirmed(token, index)
-        self.state.due_ms = 0
 
     def _dial(self) -> None:
         state = self.state

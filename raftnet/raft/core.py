@@ -88,8 +88,8 @@ class Raft:
         # to a Snapshot `count` bytes from `offset` on. An Append for which there are none is not
         # sent, nor a Snapshot of a file that is kept no more: `snapshot_unreadable` is told that.
         self.messages: list[Outgoing] = []          # may leave at once
-        self.news = True            # role, term or leader have changed, or one of these is there:
         self.reads_done: list[ReadState] = []       # serve each once its index is applied
+        self.news = True            # role, term or leader have changed, or one of these is there:
         self.received: SnapshotId | None = None     # all written: verify it, see snapshot_received
         # A follower received all of that one from this node, and found it damaged: once each time.
         self.doubted: SnapshotId | None = None

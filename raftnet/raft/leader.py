@@ -273,6 +273,5 @@ def _release_reads(raft) -> None:
     confirmed = rounds[membership.quorum - 1]
     waiting = raft.reads_waiting
     while waiting and waiting[0][0] <= confirmed:
-        raft.news = True
         _, index, tokens = waiting.popleft()
         raft.reads_done += [ReadState(token, index) for token in tokens]
