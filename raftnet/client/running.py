@@ -1,17 +1,20 @@
 """Runs an operation of calls/ that is not part of the public library, for raftnet's own code."""
 
+import contextlib
 import functools
+import math
 from collections.abc import Callable
 from typing import Any
 
 from raftnet.client.blocking.stopping import Stop
-from raftnet.client.calls import leases
+from raftnet.client.calls import keys, leases
 from raftnet.client.calls.state import CallerState
 from raftnet.client.calls.steps import Operation, Question
 from raftnet.client.client import Client
 from raftnet.client.queue import Queue
 from raftnet.client.values.checks import key_name
 from raftnet.client.values.receipts import LeasedMessage
+from raftnet.errors import RaftnetError
 from raftnet.wire.frames import Kind
 from raftnet.wire.watches import WatchWhat, decode_watch_event, encode_watch
 
@@ -30,6 +33,15 @@ def lease_until_stopped(queue: Queue, lease_s: float, count: int,
     client = queue._client
     lease = leases.lease_once(client._caller, queue._name, lease_s, count, _LEASE_WAIT_S, None)
     return client._perform(lease, functools.partial(client._send, stop=stop))
+
+
+def try_to_connect(client: Client, key: str, limit_s: float) -> None:
+    """Connect to the leader of a key's shard before the first call. Give up after `limit_s`."""
+    if client.timeout_s == math.inf:        # a call cannot shorten that time limit
+        return
+    read = keys.get(key, None)._replace(wait_s=limit_s - client.timeout_s)
+    with contextlib.suppress(RaftnetError):
+        client._perform(read)
 
 
 def wait_for_new_key(client: Client, key: bytes, wait_s: float) -> bytes | None:

@@ -15,14 +15,13 @@ from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 
 from raftnet.client import Client, ErrorCode, JobError, LeasedMessage
-from raftnet.client.calls import keys
 from raftnet.client.core.logs import warn
-from raftnet.client.running import perform
+from raftnet.client.running import try_to_connect
 from raftnet.client.values.checks import milliseconds
 from raftnet.client.values.endings import reason_of
 from raftnet.client.workers.attempts import Policy
 from raftnet.client.workers.loops import in_thread
-from raftnet.errors import MalformedError, RaftnetError, RefusedError
+from raftnet.errors import MalformedError, RefusedError
 from raftnet.tasks import sending
 from raftnet.tasks.app import App
 from raftnet.tasks.calls import Call, read_body
@@ -379,12 +378,10 @@ class _DjangoApp(App):
 
     def attach(self, client: Client) -> None:
         """A forked worker also connects while it waits for its turn, because every Django task
-        begins with a read. Any key will do for finding the leader."""
+        begins with a read."""
         super().attach(client)
         if self._is_preloaded:
-            read = keys.get(self._owner_name(), None)._replace(wait_s=_CONNECT_S - client.timeout_s)
-            with contextlib.suppress(RaftnetError):
-                perform(client, lambda _: read)
+            try_to_connect(client, self._owner_name(), _CONNECT_S)
 
     def deploy(self) -> None:
         """Apply the declared settings and schedules. If there are none, tolerate missing rights."""

@@ -321,6 +321,10 @@ class InThreadsTest(OnNodeTest):
     OPTIONS = ("--concurrency", "2")
 
 
+class PreloadedTest(OnNodeTest):
+    OPTIONS = ("--preload", "--max-jobs", "1")
+
+
 class ManualTest(long_frameworks.ProjectCase):
     """The two projects of docs/django.md, whose app needs no option MODULES."""
 
