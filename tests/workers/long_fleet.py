@@ -51,6 +51,8 @@ class FleetTest(unittest.TestCase):
     def test_full_pools_do_not_delay_a_job(self):
         ratios = []
         for _ in range(ROUNDS):
+            # The first job after the end of many processes can be slow, and would lower the ratio.
+            self.time_of_a_job(busy_pools=0)
             alone_s = self.time_of_a_job(busy_pools=0)
             pools = [self.start_pool("bulk", "urgent") for _ in range(POOLS)]
             beside_s = self.time_of_a_job(POOLS)
