@@ -2,10 +2,9 @@
 // selection and typed text stay. All text becomes text nodes: nothing here ever reads markup.
 
 const SVG = "http://www.w3.org/2000/svg";
-const calm = matchMedia("(prefers-reduced-motion: reduce)");
 
-// Properties: `key` keeps an element with its subject in a list; `flash` shows that its text has
-// changed; `made` is called once with the new element; on... are functions.
+// Properties: `key` keeps an element with its subject in a list; `made` is called once with the new
+// element; on... are functions.
 export function h(tag, props, ...kids) {
   return {tag, props: props || {}, kids: listed(kids)};
 }
@@ -61,18 +60,13 @@ function change(node, kid) {
   node.drawn = kid;
   fill(node, kid.kids, node.namespaceURI === SVG);
   for (const name of new Set([...Object.keys(before), ...Object.keys(kid.props)])) {
-    if (before[name] !== kid.props[name])
-      set(node, name, kid.props[name], before[name] !== undefined);
+    if (before[name] !== kid.props[name]) set(node, name, kid.props[name]);
   }
 }
 
-function set(node, name, value, isThere) {
+function set(node, name, value) {
   if (name === "key" || name === "made") return;
-  if (name === "flash") {
-    if (isThere && value !== undefined && !calm.matches) {
-      node.animate([{backgroundColor: "var(--flash)"}, {backgroundColor: "transparent"}], 600);
-    }
-  } else if (name.startsWith("on")) {
+  if (name.startsWith("on")) {
     // One that gives false would cancel the event: a key that is typed, for one.
     node[name] = value ? event => void value(event) : null;
   } else if (["value", "defaultValue", "checked"].includes(name)) node[name] = value;

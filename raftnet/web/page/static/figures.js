@@ -20,7 +20,7 @@ export function consumers({pool, waiting}) {
     : h("span", props, text);
 }
 
-// The age of the oldest ready message. It changes all the time, so it does not flash.
+// The age of the oldest ready message.
 export const oldest = ({oldest_ready_ms: ms, ready}) =>
   ready && ms !== null ? (ms < 1000 ? "< 1 s" : duration(ms / 1000)) : figure(0, "–");
 

@@ -92,4 +92,4 @@ export const isUnnameable = text => text === "." || text === "..";
 
 // A figure in a table: a zero is dim, so that the others stand out.
 export const figure = (value, text = number(value)) =>
-  h("span", {class: value ? null : "zero", flash: value ?? undefined}, text);
+  h("span", {class: value ? null : "zero"}, text);
