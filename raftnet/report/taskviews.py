@@ -1,9 +1,11 @@
 """The figures of tasks as rows and findings, for `tasks`, `why` and the dashboard."""
 
+import contextlib
 from collections import Counter
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from raftnet.client.calls import messages
 from raftnet.client.calls.jobdetails import progress_of
 from raftnet.client.calls.steps import Steps
 from raftnet.client.values.checks import to_bytes
@@ -17,15 +19,21 @@ from raftnet.client.values.poolfigures import (
     TaskFigures,
     failing,
 )
+from raftnet.errors import RefusedError
 from raftnet.input.shellwords import queue_option
 from raftnet.report.clusterview import ClusterView, Finding
 from raftnet.report.jsonforms import Object
 from raftnet.report.kinds import FAILING
 from raftnet.report.queuefindings import counted, shown, shown_name
 from raftnet.report.statusview import duration
+from raftnet.report.storedcalls import CALL_BYTES, stored_call
+from raftnet.wire.listings import Listed
 from raftnet.wire.reservedkeys import JobKeys
 
 _NAMED_MAX = 5
+_PREFETCHED = 100       # leased messages to list in each queue, beyond the number of running jobs
+_PAGES_MAX = 5          # requests for the leased messages of one queue
+_LOOKUPS_MAX = 20       # requests for single messages that these listings have missed
 
 
 def task_rows(figures: Figures) -> list[Object]:
@@ -43,7 +51,7 @@ def task_rows(figures: Figures) -> list[Object]:
 
 def running_rows(figures: Figures) -> list[Object]:
     """Return a row for each running job, the longest running first."""
-    return sorted((vars(job) | {"pool": each.pool.name, "progress": None}
+    return sorted((vars(job) | {"pool": each.pool.name, "progress": None, "arguments": None}
                    for each in figures.records for job in each.pool.running),
                   key=lambda row: (-row["seconds"], row["id"]))
 
@@ -54,6 +62,32 @@ def add_progress(rows: list[Object]) -> Steps[None]:
     found = yield from progress_of(jobs)
     for row, job in zip(rows, jobs, strict=True):
         row["progress"] = found.get(job)
+
+
+def add_arguments(rows: list[Object]) -> Steps[None]:
+    """Fill in the arguments of each running job from its message. They stay None if the message is
+    gone, or is not found within the limits on requests."""
+    def fill_in(queue: str, found: list[Listed]) -> None:
+        previews = {message.id: message.message for message in found}
+        for row in rows:
+            if row["queue"] == queue and row["id"] in previews:
+                row["arguments"] = stored_call(previews[row["id"]]).arguments
+
+    for queue, running in Counter(row["queue"] for row in rows).items():
+        fill_in(queue, (yield from _leased(queue, running + _PREFETCHED)))
+    missed = [row for row in rows if row["arguments"] is None]
+    for row in missed[:_LOOKUPS_MAX]:
+        fill_in(row["queue"], (yield from _leased(row["queue"], 1, row["id"])))
+
+
+def _leased(queue: str, limit: int, id: int | None = None) -> Steps[list[Listed]]:
+    """Return previews of a queue's leased messages, or none if the nodes cannot list them."""
+    with contextlib.suppress(RefusedError):
+        _, page = yield from messages.listing(
+            to_bytes(queue), limit, local=None, state="leased", id=id, find=None, after=None,
+            preview=CALL_BYTES, requests_max=_PAGES_MAX)
+        return list(page)
+    return []
 
 
 def missing(figures: Figures) -> list[str]:

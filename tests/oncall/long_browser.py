@@ -27,7 +27,7 @@ class IncidentsTest(ShopCase):
         self.until(lambda: 0 in self.whole.ask("page/plot")[1]["failed"])
         self.stage()
         for check in (self.wrong, self.slow, self.workflow, self.sleep, self.search, self.flood,
-                      self.running):
+                      self.task, self.event, self.running):
             page.click("text=Overview")
             check(page)
         self.assertEqual(page.errors, [])
@@ -37,15 +37,22 @@ class IncidentsTest(ShopCase):
         self.use(first.addresses)
         shards.move(self.client, [b"shop"], 2)
         job, *_ = shop.app.enqueue([shop.invoice.bind(order) for order in range(8)])
+        receiving = shop.approve.enqueue()
         self.pool()
         (web := self.enterContext(launch.Web(first))).start()
         self.page = page = self.enterContext(Browser()).open(f"http://{web.address}/")
         self.shows(".shards", "Tasks are failing on shard 2")
         page.click(".shards p a")
         self.shows("main h1", "^Tasks$")
+        page.click("text=invoice")
+        self.shows("body", r"raftnet shard 2[^]*invoice\(0\)")
+        page.click("text=Tasks")
         page.type("#search", "OSError")
         page.click(".matches a")
         self.shows("body", f"raftnet shard 2[^]*Job {job.id}[^]*OSError: rare")
+        page.go(f"http://{web.address}/#/queues/shop/jobs/{receiving.id}")      # from shard 1
+        page.click("text=Send event")
+        self.shows(".job", "This job is done")
 
     def shows(self, selector, pattern):
         self.page.wait(f"/{pattern}/.test(document.querySelector({selector!r})?.innerText)", 120)
@@ -80,6 +87,7 @@ class IncidentsTest(ShopCase):
         self.shows(".tasks tbody",
                    r"^invoice failing\s+KeyError.*\s+shop(\s+\d+){3}\s+8\s.*\s+.unkn")
         page.sees(IMAGE)
+        self.shows(".tasks td .error", "^8$")
         self.check_layout("tasks")
 
     def workflow(self, page):
@@ -113,9 +121,11 @@ class IncidentsTest(ShopCase):
             self.shows("main h1", f"^{title}$")
             page.type("#search", "ada")
             self.shows(".matches", "remind waiting in shop[^]*<img.* dead in shop")
+            self.assertNotIn("matched by job id", page.text)
             self.check_layout(f"search-{title}")
             page.type("#search", str(self.done.id))
-            self.shows(".matches li", r'done in shop\s+"resized"')
+            self.shows(".matches li", r'done in shop matched by job id\s+"resized"')
+            self.check_layout(f"id-{title}")
         page.click(".matches a")
         self.shows(".job", r'This job is done.\s+Result: "resized"')
 
@@ -131,7 +141,44 @@ class IncidentsTest(ShopCase):
         page.sees("Cancelled 60 messages.")
         self.assertEqual([each.text for each in self.flooded.dequeue_many(99)], ["letter"] * 2)
 
+    def task(self, page):
+        later = shop.invoice.using(delay="1d")
+        shop.app.enqueue([later.bind(order) for order in range(100, 112)])
+        self.queue.enqueue(json={"task": "invoice_all", "args": ["invoice"]}, delay_s=3600)
+        page.click("text=Tasks")
+        page.click("text=invoice")
+        self.assertEqual(page.run("location.hash"), "#/tasks/shop/invoice")
+        self.shows(".group-running", "None")
+        self.shows(".group-failed", r"retrying in shop\s+KeyError.*\s+invoice\(7\)")
+        self.assertEqual(page.run("document.querySelectorAll('.group-waiting li').length"), 10)
+        self.check_layout("task")
+        page.click("text=Show more waiting jobs")
+        self.shows(".group-waiting", r"invoice\(111\)\s*$")
+        self.assertNotIn("invoice_all", page.text)
+        page.click("text=Tasks")
+        page.wait("document.querySelector('.tasks a[href*=img]')")
+        page.run("document.querySelector('.tasks a[href*=img]').click()")       # it has two lines
+        self.shows(".group-failed", "<img.* dead in shop")
+        self.check_layout("task-hostile")
+
+    def event(self, page):
+        page.run(f"location.hash = '#/queues/shop/jobs/{self.receiving.id}'")
+        page.type(".send textarea", IMAGE)
+        page.click("text=Send event")
+        self.shows(".send [role=alert]", "The value is not valid JSON")
+        self.check_layout("event")
+        page.type(".send textarea", "[9007199254740993]")
+        self.client.kv_put(f"shop/progress/{self.receiving.id}", json={"value": "redrawn"})
+        page.sees("redrawn")
+        self.assertEqual(page.run("document.activeElement.value"), "[9007199254740993]")
+        page.click("text=Send event")
+        page.sees('Sent the event "approval"')
+        self.shows(".job", r"This job is done.\s+Result: \[9007199254740993\]$")
+
     def running(self, page):
+        page.click("text=Tasks")
+        self.shows(".running-jobs [data-label=Arguments]", '^"<img')
+        self.check_layout("running")
         self.client.queue("shop/slow").purge(leased=True)
         page.click("text=Workers")
         self.shows(".consumers", rf"Busy[^]*#{self.export.id}\s+export")

@@ -56,8 +56,8 @@ def remind(_: str) -> None:
 
 
 @app.task
-def approve() -> None:
-    receive("approval", timeout="2d")
+def approve() -> object:
+    return receive("approval", timeout="2d")
 
 
 def plain(message):

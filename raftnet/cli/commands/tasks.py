@@ -39,17 +39,24 @@ _TITLES = _TIMES | {"per_minute": "PER MIN"}
                     help=f"sort by one of {', '.join(_ORDERS)}, the largest first (default: by "
                     "queue and name)"),
            argument("--running", action="store_true", help="list the running jobs, each with its "
-                    "pool, time and reported progress; `cancel --running` stops one"),
+                    "pool, time, reported progress and, unless piped, arguments; "
+                    "`cancel --running` stops one"),
            argument("--pools", action="store_true", help="list the worker pools")),
     stray_word="queue", examples=("tasks", "tasks --sort p95", "tasks -q jobs --running"))
 def tasks(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print the tasks, the running jobs or the pools."""
     names = [queue_name(arguments.queue)] if arguments.queue else []
     figures = perform(client, lambda caller: surveys.figures(caller, names, client.timeout_s))
+    columns: tuple[str, ...] = _TASKS
     if arguments.running:
+        columns = _RUNNING
         rows = taskviews.running_rows(figures)
         perform(client, lambda _: taskviews.add_progress(rows))
+        if output.readable or output.as_json:       # scripts rely on the columns of piped output
+            columns += ("arguments",)
+            perform(client, lambda _: taskviews.add_arguments(rows))
     elif arguments.pools:
+        columns = _POOLS
         rows = [vars(pool) | {"queues": list(map(_name, pool.queues)),
                               "running": [job.id for job in pool.running]}
                 for pool in figures.pools()]
@@ -58,8 +65,7 @@ def tasks(client: Client, arguments: argparse.Namespace, output: Output) -> int:
         if arguments.sort:
             rows.sort(key=lambda row: -(row[_ORDERS[arguments.sort]] or 0))
     rows = [row | ({"queue": _name(row["queue"])} if "queue" in row else {}) for row in rows]
-    status = _print(rows, _RUNNING if arguments.running else _POOLS if arguments.pools else _TASKS,
-                    output, "no pool has reported a job" if figures.records else
+    status = _print(rows, columns, output, "no pool has reported a job" if figures.records else
                     "no pool has run an app in the last hour: start one with `work MODULE:APP`")
     for text in taskviews.missing(figures):
         output.say(text)

@@ -18,6 +18,7 @@ from raftnet.web.page.messagelist import Clock, message_object, tab_of
 from raftnet.web.page.queues import link_to
 from raftnet.web.page.queueview import dead_queue
 from raftnet.web.page.routing import page_route
+from raftnet.wire.auth import Role
 from raftnet.wire.reservedkeys import JobKeys
 
 _LIMIT_S = 10.0
@@ -46,6 +47,7 @@ async def _job(call: Call, id: int) -> Object:
     message, now = next(iter(page), None), time.time()
     found: Details = await perform(
         call.client, lambda _: details(JobKeys(call.queue.name, id), message, now))
+    grant = call.service.grant
     return {
         "queue": link(call.queue.name), "stored_in": link(queue.name), "now": now,
         "message": message and message_object(without_envelope(message), Clock(now_ms)),
@@ -54,6 +56,7 @@ async def _job(call: Call, id: int) -> Object:
         "status": status_text(message, now_ms, found, now), "held": found.is_held,
         "result": excerpt(printable(found.outcome.data), _RESULT_SHOWN), "progress": found.progress,
         "parent": found.parent and {"queue": link(found.parent.queue), "id": found.parent.id},
+        "may_write": grant is None or grant.role >= Role.WRITE,
         "omitted": found.omitted, "missing": found.gaps,
         "steps": [step | {"text": step_text(step, now), "children": [
             child | ({"queue": link(child["queue"])} if "id" in child else {})

@@ -5,6 +5,7 @@ amount of work and returns a cursor, with which the dashboard continues.
 """
 
 import codecs
+import re
 import time
 from typing import Any, NamedTuple
 
@@ -14,6 +15,7 @@ from raftnet.client.values.tracebacks import failure_in
 from raftnet.config import MachineConfig
 from raftnet.report.celerycalls import celery_object
 from raftnet.report.jsonforms import Object, printable
+from raftnet.report.storedcalls import CALL_BYTES, stored_call
 from raftnet.report.tasknames import task_object
 from raftnet.web.page.queues import link_to
 from raftnet.web.page.reasons import keys_of, last_reason, reason_of, search_text
@@ -25,6 +27,8 @@ STATES = {"ready": "ready", "scheduled": "scheduled", "retrying": "retrying", "r
 PAGE_MAX = MachineConfig().shown_count_max
 REQUESTS_MAX = 10           # to the node, for one HTTP request
 PREVIEW_BYTES, _PREVIEW_LINES = 200, 3
+_NEVER_ESCAPED = re.compile(r"[A-Za-z0-9_.:-]{1,200}")      # by any encoder of JSON
+_FIGURES_NAME_MAX = 100     # characters of a task's name that a worker reports to its pool
 
 
 class Clock:
@@ -47,6 +51,14 @@ class Selection(NamedTuple):
     origin: bytes = b""
     until_ms: int = 0       # only messages that were enqueued, and last failed, by this time
     group: bytes = b""
+    task: str = ""          # the exact name, or the name that the task has in the pools' figures
+
+    @property
+    def preview_bytes(self) -> int:
+        """The number of bytes to read of each body."""
+        if self.task:
+            return CALL_BYTES + len(to_bytes(self.task))
+        return PREVIEW_BYTES
 
     @property
     def id(self) -> int | None:
@@ -56,6 +68,8 @@ class Selection(NamedTuple):
 
     def admits(self, message: Listed) -> bool:
         """Apply the conditions that the node does not."""
+        if self.task and not _calls_task(message, self.task):
+            return False
         changed_ms = message.history[-1].ended_ms if message.history else message.sent_ms
         return (self.origin in (b"", message.origin) and changed_ms <= (self.until_ms or U64_MAX)
                 and self.group in (b"", message.group)
@@ -78,15 +92,17 @@ async def select(queue: AsyncQueue, leader: str, selection: Selection, after: st
     comes first, in addition to them."""
     state, number = STATES[selection.tab], selection.id
     options: dict[str, Any] = {
-        "state": state, "preview": PREVIEW_BYTES, "requests_max": 1,
+        "state": state, "preview": selection.preview_bytes, "requests_max": 1,
         "group": selection.group or None,
-        "find": to_bytes(selection.find) or search_text(selection.reason) or None}
+        "find": (to_bytes(selection.find) or search_text(selection.reason)
+                 or _task_text(selection.task) or None)}
     found: list[Listed] = []
     if number and after is None:
-        _, page = await queue.inspect(1, leader, state=state, id=number, preview=PREVIEW_BYTES)
+        _, page = await queue.inspect(1, leader, state=state, id=number,
+                                      preview=selection.preview_bytes)
         found += filter(selection.admits, page)
         limit += len(found)
-    is_filtered = selection.reason or selection.origin
+    is_filtered = selection.reason or selection.origin or selection.task
     full = partial = 0          # messages in full pages, and pages that the node ended early
     for _ in range(REQUESTS_MAX):
         wanted = limit - len(found)
@@ -106,6 +122,24 @@ async def select(queue: AsyncQueue, leader: str, selection: Selection, after: st
         if after is None or len(found) >= limit:
             return Selected(now_ms, found, after, total, 0)
     return Selected(now_ms, found, after, total, await _share(queue, leader, after, full, partial))
+
+
+def _calls_task(message: Listed, task: str) -> bool:
+    """Return whether a message calls the task, whose name a worker may have cut and escaped."""
+    name = stored_call(message.message).task
+    reported = name[:_FIGURES_NAME_MAX]
+    if not reported.isprintable():
+        reported = ascii(reported)[1:-1][:_FIGURES_NAME_MAX]
+    return task in (name, reported)
+
+
+def _task_text(task: str) -> bytes:
+    """Return a text that every call of the task contains, so that the node skips most others."""
+    if _NEVER_ESCAPED.fullmatch(task) and len(task) < _FIGURES_NAME_MAX:
+        return f'"{task}"'.encode()
+    before_escapes, _, _ = task.partition("\\")
+    parts: list[str] = _NEVER_ESCAPED.findall(before_escapes)
+    return max(parts, key=len, default="").encode()
 
 
 async def _share(queue: AsyncQueue, leader: str, after: str | None, full: int,

@@ -19,6 +19,7 @@ from raftnet.client.values.statuses import is_too_old
 from raftnet.errors import MalformedError, RefusedError
 from raftnet.report.jobtexts import waits_text
 from raftnet.report.jsonforms import Object, default_dead_letter, printable
+from raftnet.report.storedcalls import stored_call
 from raftnet.report.tasknames import task_object
 from raftnet.report.textrows import setting_rows
 from raftnet.web.api import answers
@@ -31,7 +32,6 @@ from raftnet.web.page import deadletters
 from raftnet.web.page.jobs import jobs_object
 from raftnet.web.page.messagelist import (
     PAGE_MAX,
-    PREVIEW_BYTES,
     REQUESTS_MAX,
     STATES,
     Clock,
@@ -140,7 +140,8 @@ async def _owner(call: Call, leader: str) -> Object | None:
 def _selection(call: Call) -> Selection:
     given = call.given
     return Selection(given.get("tab", "ready"), given.get("find", ""), given.get("reason", ""),
-                     given.get("origin", b""), given.get("until", 0), given.get("group", b""))
+                     given.get("origin", b""), given.get("until", 0), given.get("group", b""),
+                     given.get("task", ""))
 
 
 async def _source(call: Call, tab: str, leader: str) -> AsyncQueue:
@@ -165,10 +166,15 @@ async def list_messages(call: Call) -> Response:
             "queue": _link(queue), "limited": True, "after": None,
             "messages": await _first_messages(stream, queue, selection.tab, leader)})
     clock = Clock(found.now_ms)
-    messages = await body_previews(queue, leader, found.messages, PREVIEW_BYTES)
+    messages = await body_previews(queue, leader, found.messages, selection.preview_bytes)
+    rows = await asyncio.gather(*(_row(call, queue, each, clock) for each in messages))
+    if selection.task:
+        for row, message in zip(rows, messages, strict=True):
+            row["task"] = selection.task
+            row["call"] = f"{selection.task}({stored_call(message.message).arguments})"
     return answers.document({
         "queue": _link(queue), "after": found.after, "total": found.total, "share": found.share,
-        "messages": await asyncio.gather(*(_row(call, queue, each, clock) for each in messages)),
+        "messages": rows,
         "elsewhere": None if after else await _elsewhere(call, selection, leader)})
 
 
@@ -268,6 +274,7 @@ _SELECTION = (_TAB, _ORIGIN,
               Parameter("find", _find, "only messages with this text or id"),
               Parameter("reason", str, "only messages in the group with this key"),
               Parameter("group", short, "only the messages of this group"),
+              Parameter("task", str, "only the calls of the task with exactly this name"),
               Parameter("after", str, "the `after` value of the previous result"))
 
 ROUTES = (

@@ -50,6 +50,7 @@ async def get_tasks(call: Call) -> Response:
     with contextlib.suppress(RaftnetError, TimeoutError):
         async with asyncio.timeout(_WAIT_S):
             await perform(call.client, lambda _: taskviews.add_progress(shown))
+            await perform(call.client, lambda _: taskviews.add_arguments(shown))
     pools = [pool for pool in figures.pools() if pool.state == "running"]
     return answers.document({
         "tasks": [row | {"queue": links[row["queue"]]} for row in tasks],

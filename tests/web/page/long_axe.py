@@ -9,7 +9,8 @@ from tests.web.page.browser import Browser, Page
 from tests.web.page.whole import Whole
 
 _VIEWS = ("", "queues", "queues/jobs", "queues/jobs/running", "queues/jobs/dead", "workers",
-          "tasks", "queues/jobs/groups", "queues/jobs/jobs/1",
+          "tasks", "queues/jobs/groups", "queues/jobs/jobs/1", "tasks/orders/order",
+          "queues/orders/jobs/{order}",
           "schedules", "cluster", "log", "keys/a%2F/a%2Fb")
 
 
@@ -38,6 +39,9 @@ def main() -> int:
         jobs.schedule("nightly", "report", cron="0 3 * * *")
         jobs.pause()
         client.kv_put("a/b", "c")
+        order = client.queue("orders").enqueue(json={"task": "order"})
+        client.kv_put(f"orders/steps/{order}", json={"receive paid": {"until": None}})
+        client.queue("orders").lease(3_600)[0].nack(delay_s=3_600, reason="it failed")
         whole.cluster.nodes[0].kill()
         whole.cluster.leader()
         page = browser.open()
@@ -48,7 +52,7 @@ def main() -> int:
         for view in _VIEWS:
             # The page's own listener runs first, so the previous view is gone afterwards.
             page.run("new Promise(done => { addEventListener('hashchange', () => done()); "
-                     f"location.hash = '#/{view}'; }})")
+                     f"location.hash = '#/{view.format(order=order)}'; }})")
             page.wait("document.querySelector('main h1')")
             page.wait("!document.body.innerText.includes('Loading')")
             page.run("document.querySelectorAll('details').forEach(each => each.open = true)")

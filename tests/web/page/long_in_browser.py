@@ -357,6 +357,8 @@ class ReadOnlyTest(unittest.TestCase):
                 status, found = whole.ask(path, method, b"x")
                 self.assertEqual(status, 403, found)
             self.assertEqual(whole.client.queue("jobs").size().messages, 1)
+            page.run(f"location.hash = '{_waiting_job(whole.client)}'")
+            page.wait("document.querySelector('.send-events button')?.disabled")
 
 
 @unittest.skipIf(PROGRAM is None, MISSING)
@@ -413,6 +415,19 @@ class SecuredTest(unittest.TestCase):
         self.send("x")
         self.page.sees("Failed: your token has the read role, but this request "
                        "needs the write role")
+        self.page.run(f"location.hash = '{_waiting_job(self.web.root)}'")
+        self.page.sees("Your token has the read role, so it cannot send events.")
+        self.assertTrue(self.page.run("document.querySelector('.send-events button').disabled"))
+
+    def test_a_refused_event_keeps_its_typed_value(self):
+        page = self.page
+        page.log_in(f"{self.web.url}/{_waiting_job(self.web.root)}", self.web.token("sender"))
+        for value, notice in ("1", 'Sent the event "a/<b>\\u202e"'), ("2", "already has an event"):
+            page.wait("document.querySelector('.send textarea')?.value === ''")
+            page.type(".send textarea", value)
+            page.click("text=Send event")
+            page.sees(notice)
+        self.assertEqual(page.run("document.querySelector('.send textarea').value"), "2")
 
     def test_a_page_of_an_allowed_site_uses_a_token_of_its_own(self):
         self.other_page("localhost")
@@ -420,6 +435,13 @@ class SecuredTest(unittest.TestCase):
                   "{Authorization: 'Bearer %s'}}).then(answer => answer.status)")
         self.assertEqual(self.page.run(script % self.web.token("app")), 201)
         self.assertEqual(self.page.run(script % "wrong"), 401)
+
+
+def _waiting_job(client):
+    """Store a job that waits for an event, and return the address of its view."""
+    id = client.queue("orders").enqueue(json={"task": "order"})
+    client.kv_put(f"orders/steps/{id}", json={"receive a/<b>\u202e": {"until": None}})
+    return f"#/queues/orders/jobs/{id}"
 
 
 class _Blank(http.server.BaseHTTPRequestHandler):

@@ -74,6 +74,19 @@ class RoutesTest(unittest.TestCase):
         self.assertEqual(status, 200, found)
         return found
 
+    def test_a_task_is_matched_exactly(self):
+        names = ["export", "export_all", "Export", 'ü "/ x', "ü", "long." * 50]
+        queue = self.client.queue("calls")
+        ids = queue.enqueue_many(json=[{"task": name, "args": names[:5]} for name in names])
+        for name, id in zip(names, ids, strict=True):
+            # Another producer may escape more characters, and choose another order of fields.
+            other = queue.enqueue(json.dumps({"args": [7], "task": name}))
+            rows = self.get("calls/messages", task=name)["messages"]
+            self.assertEqual([row["id"] for row in rows], [id, other])
+            self.assertEqual(rows[1]["call"], f"{name}(7)")
+        cut = self.get("calls/messages", task=names[-1][:100])      # as in the pools' figures
+        self.assertEqual(cut["messages"][0]["id"], ids[-1])
+
     def pages(self, path, **query):
         found, after = [], ""
         while after is not None:

@@ -8,6 +8,7 @@ import {open as queues} from "./queues.js";
 import {open as queue} from "./queue.js";
 import {open as job} from "./job.js";
 import {open as tasks} from "./tasks.js";
+import {open as task} from "./task.js";
 import {open as workers} from "./consumers.js";
 import {open as schedules} from "./schedules.js";
 import {open as cluster} from "./cluster.js";
@@ -163,7 +164,8 @@ function go() {
   [place, subject] = [known[0], wanted];
   if (!(mayStay && view?.move?.(rest))) {
     view?.end();
-    const open = isJob ? job : queueName ? queue : known[2];
+    let open = isJob ? job : queueName ? queue : known[2];
+    if (path === "tasks" && rest[0] && rest[1]) open = task;
     view = isUnnameable(name) ? unnameable(name) : open(rest, redraw);
     if (!isTab) draw(main);
     if (moment) view.look(moment);

@@ -3,11 +3,13 @@
 import {h} from "./dom.js";
 import {ACTIONS, actionsFor, actOnOne} from "./actions.js";
 import {feed} from "./ask.js";
+import {eventForms} from "./event.js";
 import {expand, row} from "./message.js";
 import {address, missing, table} from "./parts.js";
 import {count, moment as time, name, precise, readable, visible} from "./text.js";
 
 const REST = 10; // the pause after a request, as a multiple of its duration
+const FAILURES = ["failed", "timed out"]; // states of steps
 const HEADS = ["Step", "State", "Started", "Took", "Timeline"].map(title => ({title}));
 
 const link = ({queue, id, task}) =>
@@ -45,7 +47,7 @@ function timeline({steps, now}) {
         each.text && h("p", {class: "about", dir: "auto"}, visible(each.text)),
         each.children.length > 0 && h("ul", {class: "children"}, each.children.map(child)),
       ],
-      each.state,
+      h("span", {class: FAILURES.includes(each.state) ? "error" : null}, each.state),
       each.started && time(each.started),
       precise(took(each)),
       each.started && bar(each),
@@ -66,6 +68,7 @@ export function open([path, , id], redraw) {
     began = performance.now();
     data.again();
   };
+  const events = eventForms(path, id, redraw, load);
 
   function message(job, canAct) {
     const isWorkflow = job.steps.length > 0 && job.state !== "dead";
@@ -105,6 +108,7 @@ export function open([path, , id], redraw) {
         ? message(job, canAct)
         : value(job.state === "done" ? "Result" : "Reason", job.result),
       missing(job),
+      events(job, canAct),
       job.steps.length > 0 && [
         h("h2", {}, "Steps"),
         job.omitted > 0 &&

@@ -2,6 +2,7 @@
 
 import {h} from "./dom.js";
 import {get, say} from "./ask.js";
+import {idMatch} from "./parts.js";
 import {count, duration, moment as time, name, size, visible} from "./text.js";
 
 const span = seconds => duration(Math.max(1, seconds));
@@ -95,7 +96,9 @@ export async function expand(opened, part, {path}, id) {
 }
 
 // `opened` has the parts that the user has expanded with `toggle`: "text", "history", "traceback".
-export function row(message, {kind, path, now, opened, toggle, buttons, isGone, isLimited}) {
+// `find` is the text of the search that has found the message.
+export function row(message, options) {
+  const {kind, path, now, opened, toggle, buttons, isGone, isLimited, find} = options;
   const {id, last, cut, task, call} = message;
   const hasRaised = last?.raised || opened.history?.some(event => event.raised);
   const label = h("b", {}, `#${id}`, task && [" ", name(task)]);
@@ -118,7 +121,12 @@ export function row(message, {kind, path, now, opened, toggle, buttons, isGone, 
     h(
       "div",
       {},
-      h("p", {class: "id"}, title, " ", h("span", {}, state(message, kind, now))),
+      h(
+        "p",
+        {class: "id"},
+        [title, " ", h("span", {}, state(message, kind, now))],
+        String(id) === find && idMatch(),
+      ),
       last &&
         kind !== "waiting" && // an earlier failure is only in its history
         h("p", {class: last.failed ? reason : "about", dir: "auto"}, last.reason),

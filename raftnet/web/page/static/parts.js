@@ -1,10 +1,20 @@
 // Parts that the views of tasks and jobs share.
 
 import {h} from "./dom.js";
+import {encode} from "./text.js";
 
 // The address of a place in a queue's view, on the dashboard of the queue's shard.
 export const address = ({path, shard}, rest) =>
   `${shard ? `?shard=${shard}` : ""}#/queues/${path}/${rest}`;
+
+// The address of the view of a task's jobs in a queue.
+export function taskAddress({path, shard}, task) {
+  const query = shard ? `?shard=${shard}` : "";
+  return `${query}#/tasks/${path}/${encode(task)}`;
+}
+
+// Marks the job whose id is the searched number, which may be unrelated to an order 4711.
+export const idMatch = () => [" ", h("span", {class: "id-match"}, "matched by job id")];
 
 export const missing = data =>
   data.missing.map(text =>

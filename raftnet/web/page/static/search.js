@@ -1,89 +1,66 @@
 // One search for jobs in all states, among dead letters, and by id among stored results.
 
 import {h} from "./dom.js";
-import {get} from "./ask.js";
-import {address} from "./parts.js";
+import {Run} from "./finder.js";
+import {address, idMatch} from "./parts.js";
 import {name, visible} from "./text.js";
 
 const EACH = 5; // matches in one state of one queue
 const TYPING_MS = 300;
-const STATES = ["running", "retrying", "waiting", "dead", "ready", "scheduled", "behind"];
+const TEXT_MAX = 300; // characters
+const COLOURS = {retrying: "bound", dead: "error", failed: "error"}; // classes, by state
+
+// Draws the jobs that a Run has found. `find` is the text that it has searched for.
+export function jobList(jobs, find = "") {
+  const item = ({queue, id, task, state, text, call, last, waits}) =>
+    h(
+      "li",
+      {key: `${queue.path}/${id}`},
+      h("a", {href: address(queue, `jobs/${id}`)}, `#${id}`, task && [" ", name(visible(task))]),
+      [" ", h("b", {class: COLOURS[state]}, state), " in ", name(queue.name)],
+      String(id) === find && idMatch(),
+      waits && h("p", {class: "about", dir: "auto"}, visible(waits)),
+      last?.failed &&
+        state !== "waiting" &&
+        h("p", {class: COLOURS[state], dir: "auto"}, visible(last.reason)),
+      h("code", {dir: "auto"}, visible((call ?? text).slice(0, TEXT_MAX))),
+    );
+  return h("ol", {}, jobs.map(item));
+}
 
 // `queues` is an async function that returns the queues to search.
 export function search(redraw, queues) {
-  let current = {find: ""};
+  let run = new Run({}, redraw);
 
-  const read = ({path, shard}, route, query = {}) =>
-    get(`page/queues/${path}${route}?${new URLSearchParams({...query, ...(shard && {shard})})}`);
-
-  function add(run, match) {
-    const queue = {...match.queue, ...match.origin};
-    if (match.state !== run.skipped) run.found.set(`${queue.path}/${match.id}`, {...match, queue});
-    redraw();
+  function ask(find, skipped) {
+    if (find === run.find && skipped === run.skipped) return;
+    run.isStopped = true;
+    const next = new Run({find, skipped, limit: EACH}, redraw);
+    if (find) setTimeout(() => next.start(queues), TYPING_MS);
+    run = next;
   }
 
-  async function byId(run, queue) {
-    const {state, message, result} = await read(queue, `/jobs/${run.find}`);
-    if (state !== "unknown") add(run, {queue, state, id: run.find, text: result, ...message});
+  function note(nothing) {
+    if (!run.isDone) return "Looking …";
+    if (run.hasMore())
+      return `Up to ${EACH} are shown for each state. The queue's tabs have all matches.`;
+    if (!run.jobs.size && !run.error) return nothing;
+    return "";
   }
-
-  async function byText(run, queue) {
-    const {tabs, limited} = await read(queue, "");
-    if (limited) throw new Error("Upgrade all nodes to search.");
-    for (const tab of STATES.filter(each => tabs[each] && each !== run.skipped)) {
-      let [after, left] = ["", EACH];
-      while (after !== null && left > 0 && run === current) {
-        const page = await read(queue, "/messages", {tab, find: run.find, after, limit: left});
-        for (const message of page.messages) add(run, {queue, state: tab, ...message});
-        [after, left] = [page.after, left - page.messages.length];
-      }
-      run.isCut ||= after !== null;
-    }
-  }
-
-  async function start(run) {
-    const fail = what => error => void (run.error = `${what} not searched: ${error.message}`);
-    const all = (run === current && (await queues().catch(fail("The queues were")))) || [];
-    for (const step of /^[1-9]\d{0,18}$/.test(run.find) ? [byId, byText] : [byText])
-      for (const queue of all)
-        if (run === current) await step(run, queue).catch(fail(`The queue ${queue.name} was`));
-    run.isDone = true;
-    redraw();
-  }
-
-  const item = ([key, {queue, id, task, state, text, call, last}]) =>
-    h(
-      "li",
-      {key},
-      h("a", {href: address(queue, `jobs/${id}`)}, `#${id}`, task && [" ", name(task)]),
-      [" ", h("b", {}, state), " in ", name(queue.name)],
-      last?.failed && state !== "waiting" && h("p", {dir: "auto"}, visible(last.reason)),
-      h("code", {dir: "auto"}, visible((call ?? text).slice(0, 200))),
-    );
 
   return {
-    // `skipped` is a state that the caller lists itself.
-    ask(find, skipped) {
-      if (find === current.find && skipped === current.skipped) return;
-      current = {find, skipped, found: new Map()};
-      if (find) setTimeout(start, TYPING_MS, current);
-    },
-    end: () => (current = {find: ""}),
+    ask,
+    end: () => ask(""),
     draw(title, nothing) {
-      const {find, found, isDone, isCut, error} = current;
-      if (!find) return null;
-      const note = !isDone
-        ? "Looking …"
-        : isCut
-          ? `Up to ${EACH} are shown for each state. The queue's tabs have all matches.`
-          : !found.size && !error && nothing;
+      if (!run.find) return null;
+      const text = note(nothing);
       return h(
         "section",
         {key: "matches", class: "matches"},
         h("h2", {}, title),
-        h("ol", {}, [...found].map(item)),
-        note && h("p", {class: "about"}, note),
-        error && h("p", {class: "bound"}, error),
+        jobList([...run.jobs.values()], run.find),
+        text && h("p", {class: "about"}, text),
+        run.error && h("p", {class: "bound"}, run.error),
       );
     },
   };

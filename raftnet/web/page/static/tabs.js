@@ -226,6 +226,7 @@ export function tabs(path, wanted, redraw, changed) {
         buttons: gone || actionsFor(shown.kind, message.waits).map(button),
         isGone: gone,
         isLimited: found.limited,
+        find,
       });
     };
     return h(

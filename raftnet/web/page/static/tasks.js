@@ -3,30 +3,39 @@
 import {h} from "./dom.js";
 import {ACTIONS, actOnOne} from "./actions.js";
 import {command, feed, get} from "./ask.js";
-import {address, missing, table} from "./parts.js";
+import {address, missing, table, taskAddress} from "./parts.js";
 import {search} from "./search.js";
-import {duration, encode, figure, name, number, precise, visible} from "./text.js";
+import {duration, encode, figure, isUnnameable, name, number, precise, visible} from "./text.js";
 
 const SHOWN = 200;
+const SHARED_ROWS = ["(unknown)", "(function)"]; // no message has such a task
+const failures = value => (value ? h("b", {class: "error"}, number(value)) : figure(value));
 const COLUMNS = [
   ["task", "Task"],
   ["queue", "Queue"],
   ["per_minute", "Per minute", figure],
   ["running", "Running", figure],
   ["done", "Done", figure],
-  ["failed", "Failed", figure],
+  ["failed", "Failed", failures],
   ["median_s", "Median", precise],
   ["p95_s", "95th percentile", precise],
 ];
 const STATES = {stopping: "stopping", lost: "its message was removed, or its lease has expired"};
+const RUNNING_HEADS = ["Job", "Arguments", "Queue", "Pool", "Time", "Progress", "Action"];
+
+function taskLink({queue, task}) {
+  const label = name(visible(task));
+  if (!task || SHARED_ROWS.includes(task) || isUnnameable(task)) return label;
+  return h("a", {href: taskAddress(queue, task)}, label);
+}
 
 const taskRow = each => ({
   key: `${each.queue.path}/${each.task}`,
   cells: [
     [
-      name(visible(each.task)),
-      each.failing && [" ", h("span", {class: "paused"}, "failing")],
-      each.reason && h("p", {class: "about", dir: "auto"}, visible(each.reason)),
+      taskLink(each),
+      each.failing && [" ", h("span", {class: "paused failing"}, "failing")],
+      each.reason && h("p", {class: "about error", dir: "auto"}, visible(each.reason)),
     ],
     h("a", {href: address(each.queue, each.failing ? "retrying" : "ready")}, name(each.queue.name)),
     ...COLUMNS.slice(2).map(([field, , show]) => show(each[field])),
@@ -37,9 +46,15 @@ const jobRow = (each, canAct) => ({
   key: `${each.queue.path}/${each.id}/${each.attempt}`,
   cells: [
     [
-      h("a", {href: address(each.queue, `jobs/${each.id}`)}, `#${each.id} `, name(each.task)),
+      h(
+        "a",
+        {href: address(each.queue, `jobs/${each.id}`)},
+        `#${each.id} `,
+        name(visible(each.task)),
+      ),
       each.state !== "running" && h("p", {class: "about bound"}, STATES[each.state]),
     ],
+    each.arguments && h("code", {dir: "ltr"}, each.arguments),
     name(each.queue.name),
     name(each.pool),
     [duration(Math.max(1, each.seconds)), each.attempt > 1 && `, attempt ${each.attempt}`],
@@ -114,7 +129,7 @@ export function open(_, redraw) {
       running.length > 0
         ? table(
             "running-jobs",
-            ["Job", "Queue", "Pool", "Time", "Progress", "Action"].map(title => ({title})),
+            RUNNING_HEADS.map(title => ({title})),
             running.map(each => jobRow(each, canAct)),
           )
         : !find && h("p", {class: "empty"}, "No pool reports a running job."),

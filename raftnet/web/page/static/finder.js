@@ -1,0 +1,115 @@
+// Finds jobs by a text or by their task. It asks each source of jobs in each queue, in turn.
+
+import {get} from "./ask.js";
+
+const PAGE_MAX = 100; // messages in one response
+const STATES = ["running", "retrying", "waiting", "dead", "ready", "scheduled", "behind"];
+
+function read({path, shard}, route, query = {}, encodedQuery = "") {
+  const parameters = new URLSearchParams(query);
+  if (shard) parameters.set("shard", shard);
+  return get(`page/queues/${path}${route}?${parameters}${encodedQuery}`);
+}
+
+// --- The sources. Each calls `run.add` for a job, and `run.offerMore` if it stops at `run.limit`.
+
+async function byId(run, queue) {
+  if (!/^[1-9]\d{0,18}$/.test(run.find)) return;
+  const {state, message, result} = await read(queue, `/jobs/${run.find}`);
+  if (state !== "unknown") run.add({queue, state, id: run.find, text: result, ...message});
+}
+
+async function inTabs(run, queue) {
+  const {tabs, limited} = await read(queue, "");
+  if (limited) throw new Error("Upgrade all nodes to search.");
+  for (const tab of STATES) {
+    if (tabs[tab] && tab !== run.skipped) await inTab(run, queue, tab, "");
+  }
+}
+
+async function inTab(run, queue, tab, after) {
+  // Another queue may have a task with the same name, and share the dead-letter queue.
+  const origin = run.task && tab === "dead" ? `&origin=${queue.path}` : "";
+  let left = run.limit;
+  while (after !== null && left > 0 && !run.isStopped) {
+    const query = {tab, find: run.find, task: run.task, after, limit: Math.min(left, PAGE_MAX)};
+    const page = await read(queue, "/messages", query, origin);
+    for (const message of page.messages) run.add({queue, state: tab, ...message});
+    after = page.after;
+    left -= page.messages.length;
+  }
+  if (after !== null) run.offerMore(queue, tab, () => inTab(run, queue, tab, after));
+}
+
+const SOURCES = [byId, inTabs];
+
+// --- One search
+
+export class Run {
+  jobs = new Map(); // by queue and id, in the order in which they were found
+  error = "";
+  isStopped = false;
+  #offers = [];
+  #hasStarted = false;
+  #reads = 0; // calls of `start` and `more` that have not ended
+  #redraw;
+
+  // `limit` is for one state of one queue. `skipped` is a state that the caller lists itself.
+  constructor({find = "", task = "", limit, skipped}, redraw) {
+    Object.assign(this, {find, task, limit, skipped});
+    this.#redraw = redraw;
+  }
+
+  get isDone() {
+    return this.#hasStarted && this.#reads === 0;
+  }
+
+  // `queues` is an async function that returns the queues to search.
+  async start(queues) {
+    if (this.isStopped) return;
+    this.#hasStarted = true;
+    this.#reads += 1;
+    const all = await queues().catch(error => this.#fail("The queues were", error));
+    for (const source of SOURCES) {
+      for (const queue of all ?? []) await this.#ask(queue, () => source(this, queue));
+    }
+    this.#reads -= 1;
+    this.#redraw();
+  }
+
+  add(job) {
+    if (job.state === this.skipped) return;
+    const queue = {...job.queue, ...job.origin};
+    this.jobs.set(`${queue.path}/${job.id}`, {...job, queue});
+    this.#redraw();
+  }
+
+  // `readMore` is an async function that adds the next jobs in this state.
+  offerMore(queue, state, readMore) {
+    this.#offers.push({queue, state, readMore});
+  }
+
+  // Returns whether one of these states may have more jobs. The default is any state.
+  hasMore(states) {
+    return this.#offers.some(offer => !states || states.includes(offer.state));
+  }
+
+  async more(states) {
+    const taken = this.#offers.filter(offer => states.includes(offer.state));
+    this.#offers = this.#offers.filter(offer => !taken.includes(offer));
+    this.#reads += 1;
+    this.#redraw();
+    for (const {queue, readMore} of taken) await this.#ask(queue, readMore);
+    this.#reads -= 1;
+    this.#redraw();
+  }
+
+  async #ask(queue, readJobs) {
+    if (this.isStopped) return;
+    await readJobs().catch(error => this.#fail(`The queue ${queue.name} was`, error));
+  }
+
+  #fail(subject, error) {
+    this.error = `${subject} not searched: ${error.message}`;
+  }
+}

@@ -1,0 +1,79 @@
+// The view of one task: its jobs in one queue, grouped by state.
+
+import {h} from "./dom.js";
+import {Run} from "./finder.js";
+import {jobList} from "./search.js";
+import {clock, name, readable, visible} from "./text.js";
+
+const EACH = 10; // jobs in each state at first
+const MORE = 50; // further jobs in each state, for each click
+const GROUPS = [
+  {title: "Running", states: ["running"]},
+  {title: "Failed", states: ["retrying", "dead"]},
+  {title: "Waiting", states: ["waiting", "ready", "scheduled", "behind"]},
+];
+
+export function open([path, encodedTask], redraw) {
+  const queue = {path, name: readable(path)};
+  const task = readable(encodedTask);
+  let run = null;
+  let startedAt = 0;
+
+  // A search may read the whole queue, so only the user repeats it.
+  function load() {
+    if (run) run.isStopped = true;
+    run = new Run({task, limit: EACH}, redraw);
+    startedAt = Date.now() / 1000;
+    run.start(async () => [queue]);
+    redraw();
+  }
+
+  function showMore(states) {
+    run.limit = MORE;
+    run.more(states);
+  }
+
+  function group({title, states}) {
+    const jobs = [...run.jobs.values()].filter(job => states.includes(job.state));
+    const hasMore = run.hasMore(states);
+    const isEmpty = !jobs.length && run.isDone && !run.error;
+    const label = `Show more ${title.toLowerCase()} jobs`;
+    return h(
+      "section",
+      {key: title, class: `matches group-${title.toLowerCase()}`},
+      h("h2", {}, title),
+      jobList(jobs),
+      isEmpty && h("p", {class: "about"}, "None."),
+      hasMore && h("button", {onclick: () => showMore(states)}, label),
+    );
+  }
+
+  load();
+  return {
+    title: visible(task),
+    back: "#/tasks",
+    look() {},
+    end() {
+      run.isStopped = true;
+    },
+    draw: () => [
+      h(
+        "div",
+        {class: "tools task-title"},
+        h("a", {href: "#/tasks", class: "back"}, "Tasks"),
+        h("h1", {}, name(visible(task))),
+      ),
+      h(
+        "p",
+        {key: "scope", class: "task-scope"},
+        "The jobs of this task in the queue ",
+        h("a", {href: `#/queues/${path}`}, name(visible(queue.name))),
+        `, as of ${clock(startedAt)}. `,
+        h("button", {onclick: load}, "Refresh"),
+        !run.isDone && h("span", {class: "about"}, " Looking …"),
+      ),
+      run.error && h("p", {class: "error", role: "alert"}, run.error),
+      GROUPS.map(group),
+    ],
+  };
+}
