@@ -71,7 +71,7 @@ class OutOfTheParsers(unittest.TestCase):
         """A new one with a name in the cluster has one of these words in its help."""
         plain = {"MESSAGE", "TIME", "SIZE", "COUNT", "N", "TOKEN", "ID", "0..7", "NAME", "RECEIPT",
                  "TEXT", "INDEX", "VALUE", "OLD", "NEW", "V", "MODULE:FUNCTION", "COMMAND",
-                 "NEW_NAME", "GROUP", "RATE", "RULE", "CURSOR", "ENDPOINT"}
+                 "NEW_NAME", "GROUP", "RATE", "RULE", "CURSOR", "ENDPOINT", "EVENT"}
         for parser in all_parsers():
             for action in parser._actions:
                 if action.nargs != 0 and action.choices is None and action.help != "==SUPPRESS==":

@@ -1,10 +1,15 @@
 """Each incident has its answer in one command, on a secured shard and with a prefixed token."""
 
+import json
+import os
+import subprocess
+
 from raftnet.client import Client
 from raftnet.client.admin import shards
 from tests.oncall import shop
 from tests.oncall.cases import ShopCase
-from tests.sharding.stores import store_of
+from tests.sharding.stores import WAIT_S, store_of
+from tests.support import launch
 from tests.support.secretfiles import secret_file
 
 
@@ -17,8 +22,10 @@ class CommandsTest(ShopCase):
             stranger = root.create_token("stranger", prefix="other")
         self.use([writer])
         self.stage()
-        for url, checks in {reader: (self.failing, self.tasks, self.workflows, self.search),
-                            stranger: (self.nothing,), writer: (self.groups, self.stop)}.items():
+        for url, checks in {reader: (self.failing, self.tasks, self.workflows, self.search,
+                                     self.cannot_send),
+                            stranger: (self.nothing, self.cannot_send),
+                            writer: (self.groups, self.send, self.stop)}.items():
             self.servers = [url]
             for check in checks:
                 with self.subTest(check.__name__):
@@ -42,7 +49,25 @@ class CommandsTest(ShopCase):
         self.assertRegex(self.cli("tasks", "--running", "-q", "shop/slow").stdout,
                          rf"\Ashop/slow\t{self.export.id}\texport\t1\t.+:{self.process.pid}\t"
                          r'[\d.]+\trunning\t"<img.*\n\Z')
+        (running,) = self.json("tasks", "--running", "-q", "shop/slow")
+        self.assertEqual(json.loads(running["arguments"]), shop.HOSTILE)
+        self.assertEqual(self.cli("tasks", "--running", "-q", "shop/slow").stdout.count("\t"), 7)
+        shown = self.on_terminal("tasks", "--running", "-q", "shop/slow")
+        self.assertIn("  ARGUMENTS\r\n", shown)
+        self.assertEqual(shown.count(running["arguments"]), 2)      # its progress is the same
         self.assertIn("\tshop,shop/slow\n", self.cli("tasks", "--pools").stdout)
+
+    def on_terminal(self, *words):
+        """Return the short output of a command whose stdout is a terminal."""
+        reading, writing = os.openpty()
+        self.addCleanup(os.close, reading)
+        self.addCleanup(os.close, writing)
+        subprocess.run(launch.command(self.servers, *words), stdout=writing, check=True)
+        os.write(writing, b"\0")
+        shown = b""
+        while not shown.endswith(b"\0"):
+            shown += os.read(reading, 4096)
+        return shown.decode()
 
     def workflows(self):
         (found,) = self.json("inspect", "-q", "shop", "--id", self.stuck.id)
@@ -80,6 +105,14 @@ class CommandsTest(ShopCase):
         for status in 0, 3:
             self.cli("cancel", "-q", "shop/mail", "--group", shop.HOSTILE, status=status)
         self.assertEqual([each.text for each in self.flooded.dequeue_many(99)], ["letter"] * 2)
+
+    def cannot_send(self):
+        done = self.cli("send", "-q", "shop", self.receiving.id, "approval", status=1)
+        self.assertIn("FORBIDDEN: cannot run `send`", done.stderr)
+
+    def send(self):
+        self.cli("send", "-q", "shop", self.receiving.id, "approval", "true")
+        self.assertEqual(self.receiving.result(WAIT_S), True)
 
     def stop(self):
         self.assertIn("still waits for the sleep",

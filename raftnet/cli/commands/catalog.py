@@ -15,6 +15,7 @@ if TYPE_CHECKING:       # for the check of import cycles, and for tools like PyI
     from raftnet.cli.commands import (  # noqa: F401
         cluster,
         completion,
+        events,
         execute,
         helptopics,
         keys,
@@ -46,6 +47,7 @@ FILES = {
     "pausing": ("pause", "unpause"),
     "tasks": ("tasks", "groups"),
     "results": ("result",),
+    "events": ("send",),
     "topics": ("subscribe", "unsubscribe", "subscriptions"),
     "schedules": ("schedule", "unschedule", "schedules"),
     "execute": ("execute",),

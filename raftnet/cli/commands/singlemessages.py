@@ -111,6 +111,9 @@ def _say_if_waiting(client: Client, job: JobKeys, output: Output) -> None:
     if waits := perform(client, lambda _: waits_of(job, time.time())):
         output.say(f"job {job.id} still {waits_text(waits, time.time())}: promote does not end the "
                    "wait of a workflow")
+        if any(wait["kind"] == "receive" for wait in waits):
+            option = queue_option(to_bytes(job.queue)) or "-q QUEUE"
+            output.say_command(f"to send the event, run `send {option} {job.id} EVENT VALUE`")
 
 
 def _change(client: Client, arguments: argparse.Namespace, output: Output,

@@ -134,6 +134,8 @@ def hint(message: str, words: list[str]) -> str:
             text = "write a duration without a space, as in 10s"
         elif command == "schedule":
             text = "put quotes around the message and the cron rule, as in --cron '0 9 * * *'"
+        elif command == "send":
+            text = "put single quotes around the value, and options before the job's id"
         elif stray == "message":
             text = "put options before or after the messages, not between them"
         elif stray == "port" and first.isdigit():
@@ -142,6 +144,8 @@ def hint(message: str, words: list[str]) -> str:
             text = f"for {first} messages, use -n {first}"
         elif stray in ("count", "queue"):
             text = f"to select the queue {first}, use -q {first}"
+    elif command == "send" and (reason == "argument ID" or reason.endswith("required")):
+        text = "send is for the events of workflows; to add a message to a queue, use enqueue"
     elif named == "VALUE" and "=" in words[-1]:
         text = "separate the key and the value with a space, not ="
     elif command == "subscribe" and first == "-q/--queue":

@@ -20,7 +20,7 @@ OTHER_WORDS = {
         "node --restore": "restore",
         "web": "serve dashboard flower ui gui admin monitor http api metrics",
         "work": "run worker workers consumer consume task",
-        "enqueue": "send publish pub push produce call lpush rpush xadd sendmessage",
+        "enqueue": "publish pub push produce call lpush rpush xadd sendmessage",
         "enqueue --keep": "submit",
         "dequeue": "pop receive recv consume listen pull fetch next read unqueue lpop rpop blpop "
                    "brpop xread receivemessage",
@@ -46,6 +46,7 @@ OTHER_WORDS = {
         "pause": "suspend",
         "unpause": "resume continue",
         "result": "job",
+        "send": "signal event sendevent",
         "subscribe": "bind sub",
         "unsubscribe": "unbind unsub",
         "subscriptions": "topic topics bindings exchanges listbindings",
