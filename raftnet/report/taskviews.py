@@ -20,8 +20,8 @@ from raftnet.client.values.poolfigures import (
     failing,
 )
 from raftnet.errors import RefusedError
-from raftnet.input.shellwords import queue_option
 from raftnet.report.clusterview import ClusterView, Finding
+from raftnet.report.failureadvice import failure_advice
 from raftnet.report.jsonforms import Object
 from raftnet.report.kinds import FAILING
 from raftnet.report.queuefindings import counted, shown, shown_name
@@ -150,9 +150,7 @@ def failures(figures: Figures | None) -> list[Failure]:
 
 def failing_jobs(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
     """Report the failures as notes, because the cluster itself works."""
-    for each in failures(now.look.figures):
-        option = queue_option(each.queue) or "-q QUEUE"
+    figures = now.look.figures or Figures()
+    for each in failures(figures):
         yield Finding(FAILING, f"{each.subject()} is failing: {each.facts}",
-                      f"Show the jobs with `inspect {option} --state retrying`, and all tasks with "
-                      f"`tasks`. To save their attempts until a fix is deployed, `pause {option}`",
-                      wrong=False)
+                      failure_advice(figures, each.queue), wrong=False)

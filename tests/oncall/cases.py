@@ -57,7 +57,7 @@ class ShopCase(unittest.TestCase):
         self.sleeping, self.receiving = shop.remind.enqueue("ada"), shop.approve.enqueue()
         self.stuck = shop.fulfil.enqueue(["cat", "owl", "dog"])
         shop.app.enqueue([shop.invoice.bind(order) for order in range(8)]
-                         + [shop.poll.bind(count > 0) for count in range(10)])
+                         + [shop.poll.bind(count > 5) for count in range(10)])
         self.queue.enqueue_many(json=[{"task": "gone"}, {"task": "renamed"}])
         self.export = shop.export.enqueue(shop.HOSTILE)
         self.flooded = self.client.queue("shop/mail")

@@ -48,8 +48,8 @@ class FiguresCase(unittest.IsolatedAsyncioTestCase):
             self.keys[put["put"]] = put["value"], self.now
             self.written_bytes += len(put["put"]) + len(put["value"])
 
-    def end(self, count=1, reason="", task="mail", body=b"{}", **fields):
-        message = LeasedMessage(1, body, 1, 1, None)
+    def end(self, count=1, reason="", task="mail", body=b"{}", id=1, **fields):
+        message = LeasedMessage(id, body, 1, 1, None)
         message.queue, message.group = "shop", "group"
         self.publisher.add([Job(message, FINISHED, task=task, started=0, outcome=Outcome.DONE,
                                 ending=Ending("nack", None, reason) if reason else ACK,

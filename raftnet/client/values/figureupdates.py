@@ -69,4 +69,5 @@ def _updated(totals: Record, changes: Record) -> Record:
         figures.recent = changed.recent or figures.recent + changed.durations
         figures.reasons = changed.reasons
         figures.blocks_ticks = changed.blocks_ticks
+        figures.failed_ids = changed.failed_ids
     return Record(totals.queue, changes.pool, totals.tasks)

@@ -24,7 +24,8 @@ _LATE_S = 10                # a pool whose next write is overdue by more counts 
 
 
 class Period(NamedTuple):
-    """The attempts that ended within a few seconds."""
+    """The attempts that ended within a few seconds. Unlike the outcome of that name, `failed`
+    includes each `raise Retry from error`."""
 
     age_s: float
     attempts: int
@@ -62,6 +63,7 @@ class TaskFigures:
     periods: list[Period] = field(default_factory=list)
     reasons: list[tuple[float, int, str]] = field(default_factory=list)
     blocks_ticks: bool = False      # its last failed job holds up a schedule
+    failed_ids: list[int] = field(default_factory=list)     # of each pool's latest failures
 
     def add(self, other: "TaskFigures") -> None:
         for name, value in vars(other).items():
@@ -187,7 +189,8 @@ def _decode_task(found: dict[str, Any], age_s: float) -> TaskFigures:
         [Period(_number(age) + age_s, _count(attempts), _count(failed))
          for age, attempts, failed in found["periods"]],
         [(_number(age) + age_s, _count(count), _text(text))
-         for age, count, text in found["reasons"]], bool(found["blocks_ticks"]))
+         for age, count, text in found["reasons"]], bool(found["blocks_ticks"]),
+        [_count(id) for id in found.get("failed_ids", ())])
 
 
 def _number(value: float) -> float:

@@ -24,7 +24,7 @@ from raftnet.client.workers.core.core import PoolCore
 from raftnet.client.workers.core.jobs import Job
 from raftnet.client.workers.pool.cluster import Cluster
 from raftnet.client.workers.pool.figurekeys import FigureKeys, KeyIds
-from raftnet.client.workers.pool.tally import Tally, outcome_of
+from raftnet.client.workers.pool.tally import FAILURES, Tally, outcome_of
 from raftnet.errors import RaftnetError
 from raftnet.wire.jobs import JOB_QUEUE_BYTES_MAX
 from raftnet.wire.queueresults import Outcome
@@ -124,7 +124,7 @@ class Publisher:
                 outcome = outcome_of(job)
                 if job.cause is Cause.UNKNOWN_TASK:
                     task = UNKNOWN
-                if outcome == "failed":
+                if outcome in FAILURES:
                     self._tally(queue, task).note_failure(job, self._clock())
             self._ended[queue, task, outcome].append(job.duration_s)
 

@@ -1,6 +1,6 @@
 """Tally: a pool's counts of the attempts of one task (docs/internals/details.md, Figures).
 
-An *outcome* is one of the six words that `outcome_of` returns. A *period* holds the attempts of a
+An *outcome* is one of the words that `outcome_of` returns. A *period* holds the attempts of a
 few seconds. A *kind* of reason stands for all variants of one failure's text, such as "no user 17"
 and "no user 42".
 """
@@ -17,11 +17,15 @@ from raftnet.client.workers.attempts import Cause
 from raftnet.client.workers.core.jobs import Job
 from raftnet.wire.queueresults import Outcome
 
+RETRY_AFTER_ERROR = "retry after error"     # an outcome that is published as "retry"
+FAILURES = ("failed", RETRY_AFTER_ERROR)    # the outcomes that a period counts as failed
+
 _PERIOD_S = 5               # the shortest length of a period
 _PERIODS_MAX = 14
 _HALF_HOUR_S = 1800
 _KINDS_MAX = 100            # the kinds of reason that are remembered
 _KINDS_PUBLISHED = 3
+_FAILED_IDS_MAX = 5
 _REASON_CHARACTERS_MAX = 255
 _TICK_FIELD = b', "tick": "'        # a schedule's message has this field near its end
 _TICK_TAIL_BYTES = 40
@@ -37,6 +41,8 @@ def outcome_of(job: Job) -> str:
     waiting       The job has released its message to continue later, as a workflow does.
     cancelled     Somebody has cancelled the job.
     interrupted   Something else has ended the attempt, such as a shutdown or an expired lease.
+
+    `raise Retry from error` has the outcome RETRY_AFTER_ERROR.
 
     `job.outcome` is a different thing: the cluster's answer to settling the message. Its value DONE
     means that the command was executed, also for a nack.
@@ -62,6 +68,8 @@ def outcome_of(job: Job) -> str:
     if verb == "nack":
         if job.cause in _SHUTDOWNS:
             return "interrupted"
+        if job.chose_ending and job.trace:
+            return RETRY_AFTER_ERROR
         if job.chose_ending:
             return "retry"
     # A release with a traceback is a failure: the worker could not start the job.
@@ -118,6 +126,7 @@ class Tally:
         self._copied_at = now
         self._periods: deque[_PeriodCounts] = deque(maxlen=_PERIODS_MAX)
         self._reasons: dict[bytes, _Reason] = {}        # by kind; the latest is last
+        self._failed_ids: deque[int] = deque(maxlen=_FAILED_IDS_MAX)    # of the latest failures
         # Whether the last failed job is a schedule's, and is retried. It then holds up the
         # schedule's later messages, which are in the same group.
         self._blocks_ticks = False
@@ -126,7 +135,10 @@ class Tally:
         """Count one attempt with this outcome for each of the durations: in the totals, in the
         histogram of durations, and in the current period."""
         self._copy_durations_if_due(now)
-        self._outcomes[outcome] += len(durations_s)
+        if outcome == RETRY_AFTER_ERROR:
+            self._outcomes["retry"] += len(durations_s)
+        else:
+            self._outcomes[outcome] += len(durations_s)
         self._total_s += sum(durations_s)
         inner_edges_s = EDGES_S[:-1]        # the last bucket has no end
         # This is `bisect_left(inner_edges_s, duration_s)` for each duration, without a Python loop.
@@ -137,7 +149,7 @@ class Tally:
             self._periods.append(_PeriodCounts(now))
         period = self._periods[-1]
         period.attempts += len(durations_s)
-        if outcome == "failed":
+        if outcome in FAILURES:
             period.failed += len(durations_s)
 
     def _copy_durations_if_due(self, now: float) -> None:
@@ -162,6 +174,7 @@ class Tally:
             del self._reasons[oldest_kind]
 
         message = job.message
+        self._failed_ids.append(message.id)
         self._blocks_ticks = (job.outcome == Outcome.DONE and bool(message.group)
                               and _TICK_FIELD in message.data[-_TICK_TAIL_BYTES:])
 
@@ -180,7 +193,7 @@ class Tally:
             "periods": self.periods(now),
             "reasons": self._commonest_reasons(now),
             "blocks_ticks": self._blocks_ticks,
-        }
+        } | self._failed_ids_field()
 
     def replaced_fields(self, since: float, now: float) -> dict[str, Any]:
         """Return the fields that a reader cannot compute from the document of the time `since` and
@@ -189,7 +202,13 @@ class Tally:
             "recent": self._recent_durations() if self._copied_at > since else [],
             "reasons": self._commonest_reasons(now),
             "blocks_ticks": self._blocks_ticks,
-        }
+        } | self._failed_ids_field()
+
+    def _failed_ids_field(self) -> dict[str, list[int]]:
+        """Return the optional field with the ids of the jobs that have failed last."""
+        if not self._failed_ids:
+            return {}
+        return {"failed_ids": sorted(set(self._failed_ids))}
 
     def _recent_durations(self) -> list[tuple[int, int]]:
         return list((self._durations - self._older_copy).items())

@@ -1,0 +1,40 @@
+"""The advice of `why` about a failing task. A pause stops every job of a queue, so `why` advises it
+only if the queue fails as a whole."""
+
+from raftnet.client.values.checks import to_bytes
+from raftnet.client.values.poolfigures import Figures, TaskFigures, failing
+from raftnet.input.shellwords import queue_option
+
+_RECENT_S = 900         # a task that has run within this time would be stopped by a pause
+_JOBS_MIN = 3           # if fewer jobs have caused the latest failures, their arguments may be bad
+
+
+def failure_advice(figures: Figures, queue: bytes) -> str:
+    """Return what to do about the failures in a queue."""
+    option = queue_option(queue) or "-q QUEUE"
+    advice = f"Show the jobs with `inspect {option} --state retrying`, and all tasks with `tasks`"
+    tasks = [each for (name, _), each in figures.tasks().items() if to_bytes(name) == queue]
+    if _fail_as_a_whole(tasks):
+        return f"{advice}. To save their attempts until a fix is deployed, `pause {option}`"
+    return f"{advice}. To remove a job that cannot succeed, `cancel {option} ID`"
+
+
+def _fail_as_a_whole(tasks: list[TaskFigures]) -> bool:
+    """Return whether most attempts of a queue's tasks fail, in several jobs, and no task works."""
+    queue = TaskFigures()
+    for task in tasks:
+        if _is_working(task):
+            return False
+        queue.add(task)
+    # Pools of 0.2.0 publish no ids.
+    if queue.failed_ids and len(set(queue.failed_ids)) < _JOBS_MIN:
+        return False
+    return failing(queue.periods) is not None
+
+
+def _is_working(task: TaskFigures) -> bool:
+    """Return whether a task has run recently, and most of its latest attempts have not failed."""
+    if not task.periods or failing(task.periods):
+        return False
+    latest = min(task.periods)
+    return latest.age_s <= _RECENT_S and 2 * latest.failed < latest.attempts
