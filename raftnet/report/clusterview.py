@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from raftnet.client.values.poolfigures import Figures
 from raftnet.raft.membership import quorum
+from raftnet.report.backlogs import Backlogs
 from raftnet.report.statusview import Refusal, duration
 from raftnet.wire.memory import MemoryUse
 from raftnet.wire.requests import NO_CLUSTER, UNKNOWN_AGE, MemberStatus, NodeStatus
@@ -33,6 +34,8 @@ class Look(NamedTuple):
     shard: int = 0                              # the one shard that this look is about, if any
     store: ShardMap | None = None               # the newest map that is known then
     figures: Figures | None = None              # of worker pools, if they were read
+    backlogs: Backlogs = Backlogs()             # likewise
+    baselines: dict[str, Statistics] = {}       # a few minutes older than `statistics`, if known
 
     @property
     def answered(self) -> dict[str, NodeStatus]:
@@ -50,6 +53,7 @@ class Finding:
     wrong: bool = True      # False: worth knowing, but nothing stands still for it
     address: str | None = None      # of the node that it is about
     shard: int = 0          # the number of the shard that it is about, in a sharded store
+    limit: str = ""         # the name of the limit that it is about
 
     @property
     def line(self) -> str:

@@ -190,7 +190,7 @@ def limits(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
             is_wrong = limit.used >= limit.maximum and (earlier is None or limit.name in earlier)
             yield Finding("limit_reached" if is_wrong else "limit_near",
                           where + limit_text(limit), advice[:1].upper() + advice[1:], is_wrong,
-                          address)
+                          address, limit=limit.name)
 
 
 def installs(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:

@@ -3,7 +3,11 @@
 from typing import NamedTuple
 
 WELL, SOON, NOW = "well", "soon", "now"       # when somebody should look: green, amber, red
-FAILING = "jobs_failing"    # the only note that comes before "all_well"
+FAILING = "jobs_failing"
+# The notes that `why` prints before "all_well". Scripts may expect that finding before the others.
+LEADING = (FAILING, "old_messages", "held_calls", "slow_syncs")
+# Notes about nodes that are problems for the dashboard, because a supplied alert reports the same.
+WARNINGS = ("memory_short", "disk_short", "limit_near", "slow_syncs", "emptied", "heals")
 
 
 class Kind(NamedTuple):
@@ -59,6 +63,7 @@ KINDS = {
     "voter_stuck": Kind(SOON, "{} is not catching up."),
     "voter_behind": Kind(SOON, "{} is catching up."),
     "disk_stands": Kind(SOON, "Disk writes on {} are stalled."),
+    "slow_syncs": Kind(SOON, "The disk of {} is slow.", True),
     "apply_stands": Kind(SOON, "{} is not applying committed entries."),
     "apply_behind": Kind(SOON, "{} is catching up."),
     "removed_runs": Kind(SOON, "{} was removed but is still running."),
@@ -80,6 +85,8 @@ KINDS = {
     "accepts_plain": Kind(SOON, "Connections without TLS are still accepted.", True),
     "accepts_old_secret": Kind(SOON, "The old secret is still accepted.", True),
     FAILING: Kind(SOON, "Most attempts of a task are failing.", True),
+    "old_messages": Kind(SOON, "A queue is not keeping up.", True),
+    "held_calls": Kind(SOON, "A queue is running out of room.", True),
     "new_dead_letters": Kind(SOON, "A queue has new dead letters.", True),
     "no_consumer": Kind(SOON, "A queue has no consumer.", True),
     "long_job": Kind(SOON, "A job has been running for over an hour.", True),

@@ -12,7 +12,7 @@ from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.values.statuses import check_status
 from raftnet.errors import RaftnetError
 from raftnet.report.clusterview import ClusterView, Finding, Look
-from raftnet.report.kinds import FAILING, KINDS, NOW
+from raftnet.report.kinds import KINDS, LEADING, NOW
 from raftnet.wire import requests, tokens
 from raftnet.wire.frames import Kind
 from raftnet.wire.shards import ShardMap, View
@@ -144,7 +144,7 @@ def of_store(checked: list[Checked], newest: ShardMap) -> list[Finding]:
                   or not any(other.wrong for other in more)] + of_shard(now.look.shard, more)
     return sorted(found, key=lambda finding: (
         not finding.wrong, finding.wrong and KINDS[finding.kind].level != NOW,
-        finding.kind != FAILING, finding.shard))
+        finding.kind not in LEADING, finding.shard))
 
 
 def _compared(now: ClusterView, ids: set[int] | None, newest: ShardMap,

@@ -5,9 +5,9 @@ important first. Rules: what may be only on its way (something not yet committed
 behind) is wrong after one look, and with a second look only if nothing has moved. A finding that is
 not `wrong` is worth knowing while nothing stands still. Here are the rules about what stops a
 cluster as a whole; those about single nodes: findings.py; about secrets: securing.py; about
-schedules: schedulefindings.py; about queues: queuefindings.py and largestfindings.py; about
-shards: shardfindings.py; about clocks: clockfindings.py. What a look shows: clusterview.py. The
-kinds of findings: kinds.py.
+schedules: schedulefindings.py; about queues: queuefindings.py, backlogfindings.py and
+largestfindings.py; about shards: shardfindings.py; about clocks: clockfindings.py; about slow
+disks: syncfindings.py. What a look shows: clusterview.py. The kinds of findings: kinds.py.
 """
 
 import math
@@ -20,13 +20,15 @@ from raftnet.client.values.advice import AS_BEFORE, new_cluster_command
 from raftnet.errors import MalformedError, NoAnswerError, RaftnetError, RefusedError
 from raftnet.raft.membership import QUORUM_RULE_NAMES, QuorumRule, quorum
 from raftnet.report import clockfindings, findings, securing, shardfindings, storeview
+from raftnet.report.backlogfindings import held_calls, old_messages
 from raftnet.report.clusterview import Finding, Look, ClusterView
 from raftnet.report.damagefindings import damaged_files, damaged_pages
-from raftnet.report.kinds import FAILING
+from raftnet.report.kinds import LEADING
 from raftnet.report.largestfindings import key_count, largest_queues
 from raftnet.report.queuefindings import queue_notes
 from raftnet.report.schedulefindings import skipped_ticks, stuck_schedules
 from raftnet.report.statusview import ask_all, ask_each
+from raftnet.report.syncfindings import slow_syncs
 from raftnet.report.taskviews import failing_jobs
 from raftnet.wire import commands, requests
 from raftnet.wire.frames import Kind
@@ -141,10 +143,13 @@ def explain(look: Look, earlier: Look | None = None, has_run: bool = False) -> l
     findings = [finding for rule in _RULES for finding in rule(now, before)]
     findings.sort(key=lambda finding: not finding.wrong)        # stable: the rules' order stays
     if not any(finding.wrong for finding in findings):
-        well, failing = _all_well(now), sum(finding.kind == FAILING for finding in findings)
-        if failing:
+        well = _all_well(now)
+        leading = [finding.kind for finding in findings if finding.kind in LEADING]
+        if "slow_syncs" in leading:
+            well.text = well.text.replace("all is well", "the cluster is still serving")
+        elif leading:
             well.text = well.text.replace("all is well", "the cluster itself is healthy")
-        findings.insert(failing, well)
+        findings.insert(len(leading), well)
     return shardfindings.of_shard(look.shard, findings)
 
 
@@ -366,7 +371,8 @@ def _strangers(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
                       address=status.address)
 
 
-_RULES = (failing_jobs, queue_notes, _several_clusters, _digests, _same_identity, securing.refusals,
+_RULES = (failing_jobs, old_messages, held_calls, slow_syncs,       # the kinds in LEADING
+          queue_notes, _several_clusters, _digests, _same_identity, securing.refusals,
           _founding, _no_quorum, _no_leader, shardfindings.own_state, _strangers, damaged_pages,
           damaged_files, *findings.RULES, largest_queues, stuck_schedules, securing.rounds,
           clockfindings.differing_clocks, clockfindings.expiring_tokens, skipped_ticks)

@@ -22,6 +22,7 @@ from raftnet.client.running import perform
 from raftnet.client.values.poolfigures import Figures
 from raftnet.errors import ErrorCode, MalformedError, NoAnswerError, RaftnetError, RefusedError
 from raftnet.report import shardfindings, statusview, storeview, why as reasons
+from raftnet.report.backlogs import Backlogs, may_have_backlogs, read_backlogs
 from raftnet.report.clusterview import ClusterView, Finding, Look
 from raftnet.report.largestfindings import key_count
 from raftnet.wire.requests import NodeStatus
@@ -258,9 +259,10 @@ def _snapshot_object(held: HeldSnapshot) -> dict:
     "why", (Section.CLUSTER, 1, "diagnose problems and suggest fixes"),
     "Check all nodes for problems and suggest fixes. Prints one finding per line, the most "
     "important first. Exits with status 0 if all is well, 1 if there is a problem, and 4 if no "
-    "node responds. Also prints notes about failing tasks, new dead letters, queues that are "
-    "paused or have no consumer, and jobs that have been running for over an hour; notes do not "
-    "change the exit status. In a sharded store, it checks every shard.",
+    "node responds. Also prints notes about failing tasks, slow disks, new dead letters, queues "
+    "that are paused, have no consumer or are not keeping up, and jobs that have been running for "
+    "over an hour; notes do not change the exit status. In a sharded store, it checks every "
+    "shard.",
     asks_all_nodes=True,
     examples=("why", "why -s 10.0.0.1:5001"))
 def why(client: Client, arguments: argparse.Namespace, output: Output) -> int:
@@ -313,9 +315,28 @@ def _diagnose(client: Client, first: Look, known: list[str], began: float,
     except RaftnetError as error:
         output.say(f"the queues were not checked ({error}): run why again, or raise --timeout")
         return look, findings
-    if figures := _figures(client, noted, output):
-        findings = reasons.explain(noted._replace(figures=figures), earlier, has_run)
+    noted = noted._replace(figures=_figures(client, noted, output),
+                           backlogs=_backlogs(client, noted, output))
+    if noted.figures or any(noted.backlogs):
+        findings = reasons.explain(noted, earlier, has_run)
     return look, findings
+
+
+def _backlogs(client: Client, look: Look, output: Output) -> Backlogs:
+    """Read which queues have a backlog that needs attention, if the leader has scanned them."""
+    view = ClusterView(look)
+    if view.leader is None or view.split_text:
+        return Backlogs()
+    told = look.statistics.get(view.server)
+    if told is None or not may_have_backlogs(told):
+        return Backlogs()
+    try:
+        with Client(client.endpoint.at([view.server]), client.timeout_s / 2,
+                    nobody=stay_silent) as leader:
+            return perform(leader, lambda caller: read_backlogs(caller, view.server, told))
+    except RaftnetError as error:
+        output.say(f"the backlogs were not checked ({error}): run why again, or raise --timeout")
+        return Backlogs()
 
 
 def _figures(client: Client, look: Look, output: Output) -> Figures | None:

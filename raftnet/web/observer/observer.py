@@ -31,10 +31,12 @@ from raftnet.client.values.poolfigures import Figures
 from raftnet.client.values.statistics import BY_NAME
 from raftnet.errors import NoAnswerError
 from raftnet.report import shardfindings, storeview, why
+from raftnet.report.backlogs import Backlogs, may_have_backlogs, read_backlogs
 from raftnet.report.clusterview import ClusterView, Look
 from raftnet.report.jsonforms import Object, text_object
 from raftnet.report.largestfindings import key_count
 from raftnet.web.observer.asking import Asking
+from raftnet.web.observer.baselines import Baselines
 from raftnet.web.observer.clusterreport import ClusterReport, Moment
 from raftnet.web.observer.knownstore import KnownStore
 from raftnet.web.observer.past import APART_S, Counted, Past
@@ -52,6 +54,7 @@ _OTHERS_S = 0.1             # after a leader answered, other clusters' nodes get
 _LED_S = 1.0                # a leader that answered this recently is not asked again
 _LED_S_MAX = 3.0            # a leader is trusted for this long, unless a node contradicts it
 _FIGURES_S = 0.5            # then a poll uses the earlier figures of the pools
+_BACKLOGS_S = 0.25          # the same for the backlogs
 _PAGES_MAX = 100            # cached queries for queues
 
 
@@ -91,6 +94,8 @@ class Observer:
         self._rests_until = 0.0
         self._pages: OrderedDict[tuple[object, ...], _Page] = OrderedDict()
         self._figures = SharedRead[Figures]()
+        self._backlogs = SharedRead[Backlogs]()
+        self._baselines = Baselines()
         # health
         self._leader: NodeStatus | None = None      # the latest leader that had a quorum
         self._led_at = -inf                         # when it reported that
@@ -149,7 +154,8 @@ class Observer:
         look = own._replace(
             said=dict(zip(outside, said, strict=True)), statistics=numbers,
             memory={a: use for a, each in numbers.items() if (use := why.memory_of(each))},
-            limits={a: each.limits for a, each in numbers.items()})
+            limits={a: each.limits for a, each in numbers.items()},
+            baselines=self._baselines.advance(moment.at, numbers))
         if not self.shard and all("shard" in each.numbers for each in numbers.values()):
             asking.views.clear()        # the cluster may have become a shard
             if numbers:
@@ -161,6 +167,8 @@ class Observer:
                 self._counts.note(moment.at, counted)
                 if key_count(each):
                     look = look._replace(figures=await self.figures(address, _FIGURES_S))
+                if may_have_backlogs(each):
+                    look = look._replace(backlogs=await self._recent_backlogs(address, each))
         earlier = self._looks.before(moment.at)
         self._looks.note(moment.at, look)
         return ClusterReport(moment, look, earlier and earlier[1], numbers, counted,
@@ -183,6 +191,15 @@ class Observer:
         found = await self._figures.get(
             lambda: perform(self._client, lambda _: surveys.figures_at(leader)), wait_s)
         return Figures(gaps=[surveys.gap(self.shard, found)]) if isinstance(found, str) else found
+
+    async def _recent_backlogs(self, leader: str, told: Statistics) -> Backlogs:
+        """Return the recent backlogs, or none if they cannot be read."""
+        found = await self._backlogs.get(
+            lambda: perform(self._client, lambda caller: read_backlogs(caller, leader, told)),
+            _BACKLOGS_S)
+        if isinstance(found, str):
+            return Backlogs()
+        return found
 
     # --- queues
 

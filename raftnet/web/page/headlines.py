@@ -2,15 +2,19 @@
 
 The first finding is the headline. Red is for an outage, or for data in danger. Any other problem is
 amber, and so are the notes about queues. Notes of one kind are joined, so they need little room.
+The headline is not green while the state shows a fault that a supplied alert reports
+(tests/report/test_alerts.py).
 """
 
 from itertools import groupby
 from urllib.parse import quote_from_bytes
 
+from raftnet.report.backlogfindings import crowded_facts, old_facts
+from raftnet.report.backlogs import CrowdedQueue, OldQueue
 from raftnet.report.clusterview import Finding
 from raftnet.report.findings import reachable_text
 from raftnet.report.jsonforms import Object
-from raftnet.report.kinds import FAILING, NOW, SOON
+from raftnet.report.kinds import FAILING, NOW, SOON, WARNINGS
 from raftnet.report.queuefindings import (
     NOTE_KINDS,
     counted,
@@ -23,6 +27,7 @@ from raftnet.report.taskviews import Failure, failures
 from raftnet.web.observer.clusterreport import ClusterReport
 from raftnet.web.page.sentences import finding_object
 from raftnet.wire.queuenotes import NoteKind, QueueNote
+from raftnet.wire.text.limits import DISK
 
 _NAME_MAX = 30              # characters of a queue's name
 # These findings stop writes if they are about the leader, or leave too few voters for a quorum.
@@ -30,6 +35,8 @@ _STOP_THE_LEADER = ("disk_full", "limit_reached", "apply_stands")
 _STOP_A_VOTER = ("disk_full", "disk_stands", "voter_stuck")
 # Without an earlier look, work in progress causes these findings too.
 _UNCONFIRMED = ("apply_stands", "disk_stands", "voter_stuck", "change_stuck")
+# These findings are built here from their facts, with a link.
+_ABOUT_QUEUES = (*NOTE_KINDS, FAILING, "old_messages", "held_calls")
 # For each kind: the headline for one queue, the headline for several, and the queue's tab.
 _NOTES: dict[int, tuple[str, str, str]] = {
     NoteKind.NEW_DEAD_LETTERS: ("Queue {} has new dead letters.",
@@ -43,15 +50,18 @@ _NOTES: dict[int, tuple[str, str, str]] = {
 
 def finding_objects(report: ClusterReport) -> list[Object]:
     """Return the report's findings for the dashboard, the most important first."""
-    findings = [each for each in report.findings if each.kind not in (*NOTE_KINDS, FAILING)]
+    findings = [each for each in report.findings if each.kind not in _ABOUT_QUEUES]
     notes = [_failure_object(each) for each in failures(report.look.figures)]
+    notes += [_old_queue_object(each) for each in report.look.backlogs.old]
+    notes += [_crowded_queue_object(each) for each in report.look.backlogs.crowded]
     notes += [_note_object(list(same))
               for _, same in groupby(notes_of(report.view), lambda note: note.kind)]
-    others = [finding_object(finding) for finding in findings if not finding.wrong]
+    others = [finding_object(finding) for finding in findings if not _is_problem(finding)]
     causes = _outage_causes(report)
     problems = [finding_object(finding) | ({"level": NOW} if finding in causes else {})
-                for finding in findings if finding.wrong]
+                for finding in findings if _is_problem(finding)]
     if problems:
+        others = [other for other in others if other["kind"] != "all_well"]
         problems.sort(key=lambda problem: problem["level"] != NOW)
         if problems[0]["level"] != NOW:
             problems[0]["headline"] += " The cluster is still serving."
@@ -66,6 +76,14 @@ def finding_objects(report: ClusterReport) -> list[Object]:
     if not notes:
         return [well, *others]
     return [*notes, *others, well | {"headline": "The cluster itself is healthy.", "steps": []}]
+
+
+def _is_problem(finding: Finding) -> bool:
+    """Return whether a finding about nodes keeps the headline from being green."""
+    if finding.wrong:
+        return True
+    # A large disk that is 90 % full may have ample room, so no alert reports it either.
+    return finding.kind in WARNINGS and finding.limit != DISK
 
 
 def _outage_causes(report: ClusterReport) -> list[Finding]:
@@ -91,6 +109,24 @@ def _failure_object(failure: Failure) -> Object:
     return {"kind": FAILING, "level": SOON, "link": "#/tasks",
             "headline": f"{subject[0].upper()}{subject[1:]} is failing.",
             "steps": [(f"{failure.facts}.", None)]}
+
+
+def _old_queue_object(queue: OldQueue) -> Object:
+    tab = "ready"
+    advice = "Check that its consumers are running."
+    if queue.leased:
+        tab = "running"
+        advice = "If its running jobs hang, restart their workers. Otherwise add workers."
+    return {"kind": "old_messages", "level": SOON, "link": _tab_link(queue.name, tab),
+            "headline": f"Queue {shown_name(queue.name, _NAME_MAX)} is not keeping up.",
+            "steps": [(f"{old_facts(queue)}.", None), (advice, None)]}
+
+
+def _crowded_queue_object(queue: CrowdedQueue) -> Object:
+    advice = "Raise the limit, or cancel those calls. A job's view says whether it is held."
+    return {"kind": "held_calls", "level": SOON, "link": _tab_link(queue.name, "scheduled"),
+            "headline": f"Queue {shown_name(queue.name, _NAME_MAX)} is running out of room.",
+            "steps": [(f"{crowded_facts(queue)}.", None), (advice, None)]}
 
 
 def _note_object(notes: list[QueueNote]) -> Object:
@@ -125,4 +161,8 @@ def _link(note: QueueNote) -> str:
     queue, tab = note.origin or note.queue, _NOTES[note.kind][2]
     if note.origin and not note.is_direct:      # the origin's tab shows another dead-letter queue
         queue, tab = note.queue, "ready"
+    return _tab_link(queue, tab)
+
+
+def _tab_link(queue: bytes, tab: str) -> str:
     return f"#/queues/{quote_from_bytes(queue, '')}/{tab}"

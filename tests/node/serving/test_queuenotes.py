@@ -304,6 +304,7 @@ class ReadersTest(NotesCase):
         numbers = Statistics("h:1", "1", [Table("numbers", ("value",), [(b"queues", (3,))])])
         look = self.play.look()._replace(statistics={"h:1": numbers})
         with (mock.patch.object(cluster.reasons, "look_around", return_value=look),
+              mock.patch.object(cluster, "may_have_backlogs", return_value=False),
               mock.patch.object(why, "ask_node", side_effect=[answer])):
             status, out, err = self.run_words("why")
         return status, [line.split(":")[0] for line in out.splitlines()], err

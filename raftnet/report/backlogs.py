@@ -1,0 +1,178 @@
+"""Reads which queues have a backlog that needs attention. backlogfindings.py reports them.
+
+The leader's statistics name the candidates, and a few reads of the leader's own state then check
+each of them. The numbers of rows and candidates are bounded, and nothing is written. All ages come
+from the leader's clock.
+"""
+
+from typing import NamedTuple
+
+from raftnet.client.calls import cluster, keys, messages, queues
+from raftnet.client.calls.state import CallerState
+from raftnet.client.calls.steps import Steps
+from raftnet.client.values.checks import to_bytes
+from raftnet.errors import MalformedError, RefusedError
+from raftnet.wire.queuecommands import Setting
+from raftnet.wire.queuenotes import NoteKind, notes_in
+from raftnet.wire.queueresults import Description
+from raftnet.wire.reservedkeys import HELD
+from raftnet.wire.statistics import OLDEST_READY_MS, QueueStatistics, Statistics
+from raftnet.wire.text.limits import NEAR_PERCENT
+
+OLD_S = 600             # the threshold of the alert RaftnetOldestMessageTooOld
+ROWS_MAX = 500          # of one scan of all queues
+CHECKED_MAX = 25        # candidates of each kind
+NAMED_MAX = 5           # queues of each kind in the result
+_SAMPLE = 100           # the ready messages that are read from a queue with groups
+
+
+class OldQueue(NamedTuple):
+    """A queue whose oldest ready message has waited for too long, and not because of a limit."""
+
+    name: bytes
+    ready: int
+    leased: int
+    age_ms: int
+
+
+class CrowdedQueue(NamedTuple):
+    """A queue that is at or near its maximum size, mostly with delayed messages, and that has held
+    calls (tasks/delivery/oncommit.py)."""
+
+    name: bytes
+    messages: int
+    delayed: int
+    percent: int        # of the limit
+    option: str         # the option of `configure` that sets this limit
+
+
+class Backlogs(NamedTuple):
+    """The queues that need attention, the worst first."""
+
+    old: tuple[OldQueue, ...] = ()
+    crowded: tuple[CrowdedQueue, ...] = ()
+
+
+def may_have_backlogs(told: Statistics) -> bool:
+    """Return whether the leader's statistics leave anything for `read_backlogs` to check."""
+    return bool(told.all_queues.get("ready") or told.all_queues.get("delayed"))
+
+
+def read_backlogs(caller: CallerState, leader: str, told: Statistics) -> Steps[Backlogs]:
+    """Return the backlogs of a leader's cluster. `told` is the reply to a scan of all queues."""
+    old = yield from _old_queues(caller, leader, told)
+    crowded = yield from _crowded_queues(caller, leader, told)
+    return Backlogs(tuple(old), tuple(crowded))
+
+
+def _rows(leader: str, told: Statistics, order: str) -> Steps[list[QueueStatistics]]:
+    """Return the queues with the highest values in a column, the highest first. The leader scans
+    its queues again only if `told` does not list all of them."""
+    rows = told.queues
+    if len(rows) < (told.all_queues.get("queues") or 0):
+        # Folding leaves out the queues NAME.dead, whose messages are often the oldest.
+        scanned = yield from cluster.statistics(
+            leader, ROWS_MAX, order, prefix=b"", part=b"", has_ready=order == OLDEST_READY_MS,
+            after=None, fold_dead=True)
+        rows = scanned.queues
+    return sorted(rows, key=lambda row: -(getattr(row, order) or 0))
+
+
+def _old_queues(caller: CallerState, leader: str, told: Statistics) -> Steps[list[OldQueue]]:
+    if not told.all_queues.get("ready"):
+        return []
+    rows = yield from _rows(leader, told, OLDEST_READY_MS)
+    candidates = _old_candidates(rows, told)
+    old_before_ms = told.numbers.get("replicated_ms", 0) - 1000 * OLD_S
+    found: list[OldQueue] = []
+    for row in candidates[:CHECKED_MAX]:
+        name = to_bytes(row.name)
+        try:
+            is_exempt = yield from _is_exempt(caller, leader, name, old_before_ms)
+        except RefusedError:        # the queue has moved to another shard, or a node is too old
+            continue
+        if not is_exempt:
+            found.append(OldQueue(name, row.ready or 0, row.leased or 0, row.oldest_ready_ms or 0))
+        if len(found) == NAMED_MAX:
+            break
+    return found
+
+
+def _old_candidates(rows: list[QueueStatistics], told: Statistics) -> list[QueueStatistics]:
+    """Return the rows with an old message, the most likely stalls first. Queues that the leader's
+    own note `no_consumer` covers are left out."""
+    notes = [note for note in notes_in(told) if note.kind == NoteKind.NO_CONSUMER]
+    noted = {note.queue for note in notes}
+    has_unnamed = any(note.queues > len(notes) for note in notes)
+    candidates = []
+    for row in rows:
+        if (row.oldest_ready_ms or 0) <= 1000 * OLD_S or row.paused or row.name.endswith(".dead"):
+            continue
+        is_unattended = not row.leased and not row.waiting
+        if to_bytes(row.name) in noted or (has_unnamed and is_unattended):
+            continue
+        candidates.append(row)
+    # Consumers wait beside ready messages only if a limit holds the messages back. Dead-letter
+    # queues seldom have leases.
+    candidates.sort(key=lambda row: (bool(row.waiting), not row.leased))
+    return candidates
+
+
+def _is_exempt(caller: CallerState, leader: str, name: bytes, old_before_ms: int) -> Steps[bool]:
+    """Return whether old messages are normal in a queue: it has a limit, or holds dead letters."""
+    description = yield from queues.describe(caller, name, leader)
+    settings = description.settings
+    if settings.get(Setting.RATE_PER_DAY) or settings.get(Setting.LEASED_MAX):
+        return True
+    has_group_limit = bool(description.groups and settings.get(Setting.GROUP_LIMIT))
+    count = 1
+    if has_group_limit:
+        count = _SAMPLE
+    _, ready = yield from messages.listing(name, count, leader, state="ready", id=None, find=None,
+                                           after=None, preview=1, requests_max=1)
+    if not ready or ready[0].origin:
+        return True
+    if has_group_limit:
+        # The age of a message with a group includes the time for which it waited for its turn.
+        return not any(not each.group and each.sent_ms < old_before_ms for each in ready)
+    return False
+
+
+def _crowded_queues(caller: CallerState, leader: str,
+                    told: Statistics) -> Steps[list[CrowdedQueue]]:
+    if not told.all_queues.get("delayed"):
+        return []
+    rows = yield from _rows(leader, told, "delayed")
+    candidates = [row for row in rows if _is_mostly_delayed(row)]
+    found: list[CrowdedQueue] = []
+    for row in candidates[:CHECKED_MAX]:
+        name = to_bytes(row.name)
+        try:
+            description = yield from queues.describe(caller, name, leader)
+            crowded = _near_its_limit(name, description)
+            if crowded is None:
+                continue
+            _, markers = yield keys.page(name + HELD.folder_bytes, b"", 1, leader)
+        except (RefusedError, MalformedError):      # it has moved, or its name fits into no key
+            continue
+        if markers:
+            found.append(crowded)
+        if len(found) == NAMED_MAX:
+            break
+    return found
+
+
+def _is_mostly_delayed(row: QueueStatistics) -> bool:
+    others = (row.ready or 0) + (row.leased or 0) + (row.behind or 0)
+    return (row.delayed or 0) > others
+
+
+def _near_its_limit(name: bytes, description: Description) -> CrowdedQueue | None:
+    """Return a queue's numbers if it is near its maximum length or size."""
+    count = description.ready + description.leased + description.delayed + description.behind
+    for option, setting, used in (("--max-messages", Setting.MESSAGES_MAX, count),
+                                  ("--max-bytes", Setting.BYTES_MAX, description.held_bytes)):
+        maximum = int(description.settings.get(setting, 0))
+        if maximum and 100 * used > NEAR_PERCENT * maximum:
+            return CrowdedQueue(name, count, description.delayed, 100 * used // maximum, option)
+    return None

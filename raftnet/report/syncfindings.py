@@ -1,0 +1,76 @@
+"""The finding of `why` about slow disk syncs.
+
+A node counts its syncs since its start. A reader that has earlier counts, as the web process does,
+subtracts them, so its finding is about the last few minutes. `why` has none, so it also
+compares its two looks: a node that has run for long hides new slow syncs among its old ones.
+"""
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from raftnet.report.clusterview import ClusterView, Finding
+from raftnet.report.statusview import duration
+from raftnet.wire.statistics import DURATIONS, Statistics
+
+# The thresholds of the alert RaftnetSlowSyncs.
+SLOW_MS = 500
+QUICK_PERCENT_MIN = 99
+WINDOW_S = 300
+_SLOW_SYNCS_MIN = 3     # like the alert's `for`, this ignores a single stall
+_ADVICE = ("Writes wait for the syncs of a quorum. Check whether the disk is overloaded, throttled "
+           "or failing, or move the node's data directory to a faster disk")
+
+
+class _Syncs(NamedTuple):
+    """The syncs of one node in a span of time."""
+
+    total: int
+    slow: int
+    span_ms: int
+
+
+def slow_syncs(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
+    """Report each member on which too many syncs have been slow."""
+    unchecked = {status.address for status in now.nodes.values()}
+    for asked, told in now.look.statistics.items():
+        if told.address not in unchecked:       # no member, or it was asked by two addresses
+            continue
+        unchecked.remove(told.address)
+        syncs = _slow_span(asked, now, before)
+        if syncs is None:
+            continue
+        yield Finding("slow_syncs", f"the disk of {told.address} is slow: {syncs.slow:,} of "
+                      f"{syncs.total:,} syncs in the last {duration(syncs.span_ms)} took longer "
+                      f"than {SLOW_MS / 1000:g} s", _ADVICE, False, told.address)
+
+
+def _slow_span(asked: str, now: ClusterView, before: ClusterView | None) -> _Syncs | None:
+    """Return a node's syncs in a span in which too many were slow, or None."""
+    told = now.look.statistics[asked]
+    baseline = now.look.baselines.get(asked)
+    syncs = _syncs_since(baseline, told)
+    quick = syncs.total - syncs.slow
+    if syncs.slow >= _SLOW_SYNCS_MIN and 100 * quick < QUICK_PERCENT_MIN * syncs.total:
+        return syncs
+    if baseline is None and before is not None and asked in before.look.statistics:
+        syncs = _syncs_since(before.look.statistics[asked], told)
+        if 2 * syncs.slow > syncs.total:
+            return syncs
+    return None
+
+
+def _syncs_since(baseline: Statistics | None, told: Statistics) -> _Syncs:
+    """Return the syncs since the baseline, or since the node's start if that is later."""
+    syncs = _syncs_since_start(told)
+    if baseline is None or baseline.numbers.get("starts") != told.numbers.get("starts"):
+        return syncs
+    earlier = _syncs_since_start(baseline)
+    return _Syncs(syncs.total - earlier.total, syncs.slow - earlier.slow,
+                  syncs.span_ms - earlier.span_ms)
+
+
+def _syncs_since_start(told: Statistics) -> _Syncs:
+    row = told.rows(DURATIONS).get(b"disk_sync", {})
+    total = row.get("count") or 0
+    quick = row.get(f"up_to_{SLOW_MS}_ms") or 0
+    return _Syncs(total, total - quick, told.numbers.get("uptime_ms", 0))

@@ -1,0 +1,39 @@
+"""Baselines: each node's statistics of a few minutes ago, for findings about recent counts."""
+
+from collections import deque
+from typing import NamedTuple
+
+from raftnet.report.syncfindings import WINDOW_S
+from raftnet.wire.statistics import DURATIONS, NUMBERS, Statistics
+
+_APART_S = 30.0     # between two samples of a node
+
+
+class _Sample(NamedTuple):
+    at: float
+    told: Statistics
+
+
+class Baselines:
+    """A few samples of each node that answers, by the address that was asked."""
+
+    def __init__(self) -> None:
+        self._samples: dict[str, deque[_Sample]] = {}
+
+    def advance(self, at: float, statistics: dict[str, Statistics]) -> dict[str, Statistics]:
+        """Note the statistics of this time, and return a baseline for each node: its newest sample
+        that is at least WINDOW_S old, or else its first. The baseline of a node that has run for
+        less than WINDOW_S is empty, so that all of its counts apply."""
+        baselines = {}
+        for address, told in statistics.items():
+            samples = self._samples.setdefault(address, deque())
+            if not samples or at - samples[-1].at >= _APART_S:
+                tables = [table for table in told.tables if table.name in (NUMBERS, DURATIONS)]
+                samples.append(_Sample(at, Statistics(told.address, told.version, tables)))
+            while len(samples) > 1 and at - samples[1].at >= WINDOW_S:
+                samples.popleft()
+            if told.numbers.get("uptime_ms", 0) > 1000 * WINDOW_S:
+                baselines[address] = samples[0].told
+            else:
+                baselines[address] = Statistics(told.address, told.version, [])
+        return baselines
