@@ -26,10 +26,11 @@ class RetryFromAnErrorTest(FiguresCase):
     async def test_an_update_of_large_figures_has_it_too(self):
         for number in range(20):
             self.end(task=f"task{number}")
+        self.end(1, "KeyError", id=9)
         await self.run_for(2)
         await self.retry(30)
         self.assertEqual(len(self.stored()), 2)
-        self.assertIn("30 of 30", self.findings())
+        self.assertIn("31 of 31", self.findings())
         figures = self.figures().tasks()["shop", "mail"]
         self.assertEqual((figures.outcomes["retry"], figures.failed_ids), (30, [1]))
 

@@ -6,9 +6,12 @@ import shutil
 import unittest
 
 from raftnet.client import Client
+from raftnet.client.admin import shards
+from tests.report.test_backlogs import fill_with_held_calls
 from tests.sharding.stores import WAIT_S, store_of
 from tests.support import forks, launch
 from tests.web.sqs.signing import Peer
+from tools.processes import wait_until
 
 setUpModule = forks.instead_of_starts
 
@@ -50,6 +53,15 @@ class FindingsTest(unittest.TestCase):
         self.assertEqual((status, found["error"], [node["shard"] for node in found["nodes"]]),
                          (0, None, [2, 1]))
         self.check_web(self.start_web(*self.both), ["all_well", "all_well"])
+
+    def test_a_backlog_of_any_shard_comes_first(self):
+        with Client(self.first.addresses) as client:
+            shards.move(client, [b"shop"], 2)
+            fill_with_held_calls(client, max_messages=10)
+        self.assertEqual(self.why(), (0, [(2, "held_calls"), (1, "all_well"), (2, "all_well")]))
+        get = self.start_web(*self.first.addresses)
+        wait_until(lambda: get("/status?shard=2").json["findings"][0]["kind"] == "held_calls",
+                   WAIT_S, "the web process reports the queue")
 
     def test_the_first_listed_shard_is_down_at_the_start(self):
         self.second.kill()
