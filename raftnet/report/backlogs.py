@@ -23,7 +23,7 @@ OLD_S = 600             # the threshold of the alert RaftnetOldestMessageTooOld
 ROWS_MAX = 500          # of one scan of all queues
 CHECKED_MAX = 25        # candidates of each kind
 NAMED_MAX = 5           # queues of each kind in the result
-_SAMPLE = 100           # the ready messages that are read from a queue with groups
+_SAMPLE = 100           # the ready or leased messages that are read from a queue with groups
 
 
 class OldQueue(NamedTuple):
@@ -132,10 +132,17 @@ def _is_exempt(caller: CallerState, leader: str, name: bytes, old_before_ms: int
                                            after=None, preview=1, requests_max=1)
     if not ready or ready[0].origin:
         return True
-    if has_group_limit:
-        # The age of a message with a group includes the time for which it waited for its turn.
-        return not any(not each.group and each.sent_ms < old_before_ms for each in ready)
-    return False
+    if not has_group_limit:
+        return False
+    # The age of a message with a group includes the time for which it waited for its turn, so a
+    # stall needs other evidence.
+    if any(not each.group and each.sent_ms < old_before_ms for each in ready):
+        return False
+    if description.waiting:
+        return True
+    _, leased = yield from messages.listing(name, _SAMPLE, leader, state="leased", id=None,
+                                            find=None, after=None, preview=1, requests_max=1)
+    return not leased or any(each.taken_ms >= old_before_ms for each in leased)
 
 
 def _crowded_queues(caller: CallerState, leader: str,

@@ -48,7 +48,7 @@ def _call_fields(data: bytes) -> dict[str, Any] | None:
         return None
     if not isinstance(body, dict):
         return None
-    fields = {"args": [], "kwargs": {}} | body
+    fields: dict[str, Any] = {"args": [], "kwargs": {}} | body
     if not isinstance(fields.get("task"), str):
         return None
     if not isinstance(fields["args"], list) or not isinstance(fields["kwargs"], dict):

@@ -121,10 +121,21 @@ class OldMessagesTest(BacklogCase):
         first, _ = self.queue.lease(HOUR_S, 2)
         self.wait(20 * MINUTE_MS)
         first.ack()
+        self.queue.lease(HOUR_S)
         self.queue.enqueue("without a group")
         self.assertEqual(self.kinds(), ["all_well"])
         self.wait(11 * MINUTE_MS)
         self.assertEqual(self.kinds(), ["old_messages", "all_well"])
+
+    def test_groups_do_not_hide_that_all_workers_hang(self):
+        for group in "aabbc":
+            self.queue.enqueue("job", group=group)
+        first, _ = self.queue.lease(HOUR_S, 2)
+        self.wait(11 * MINUTE_MS)
+        self.assertEqual(self.kinds(), ["old_messages", "all_well"])
+        first.ack()
+        self.queue.lease(HOUR_S)        # the worker continues, and leaves an old message ready
+        self.assertEqual((self.queue.describe().ready, self.kinds()), (1, ["all_well"]))
 
     def test_the_sleep_of_a_workflow_does_not_count(self):
         self.queue.enqueue("workflow")
