@@ -66,6 +66,7 @@ UNIQUE = KeyFamily("/unique/", _DIGEST, Protection.ALWAYS)
 TICKS = KeyFamily("/ticks/", _DIGEST, Protection.ALWAYS)
 TRACEBACKS = KeyFamily("/tracebacks/", _HEX_8, Protection.NEVER)
 POOL_FIGURES = KeyFamily("/raftnet.pools/", _HEX_8, Protection.NEVER)
+HISTORY = KeyFamily("/raftnet.history/", "[0-9a-f]{12}", Protection.NEVER)
 SQS_QUEUE = KeyFamily("/sqs", "", Protection.NEVER)
 SQS_MOVES = KeyFamily("/sqs-moves", "", Protection.NEVER)
 

@@ -13,7 +13,8 @@ WORDS = {Protection.NEVER: "no", Protection.ALWAYS: "always",
          Protection.WHILE_NEEDED: "while needed"}
 EXAMPLES = {"QUEUE": "q", "APP": "q", "celery/": "q/", "ID": "1",
             "held/RANDOM": "held/" + "f" * 20,
-            "RANDOM": "f" * 8, "HASH": "f" * 8, "DIGEST": "d" * 18, "NAME": "colour"}
+            "RANDOM": "f" * 8, "HASH": "f" * 8, "DIGEST": "d" * 18, "NAME": "colour",
+            "OFFSET": "f" * 12}
 ANY_FOLDER = "|".join(re.escape(family.folder) for family in FAMILIES)
 # A literal starts with a folder if it is joined to the name of a queue.
 SPELLING = re.compile(rf"(?:%[bs])?(?:{ANY_FOLDER})(?:%\w+)?")

@@ -390,6 +390,7 @@ class Memory:
         again_percent = config.full_percent - config.margin_percent
         gauge.refusal = (f"memory is full ({worst.text}), and usage must fall below "
                          f"{again_percent} %: {_ADVICE}")
+        # Pools stop writing their history at the words "enqueues and puts", here and in disk_note.
         state.memory_note = {
             _Level.ROOM: "",
             _Level.SHORT: f"memory is nearly full ({worst.text}), so enqueues and puts will soon "

@@ -1,0 +1,151 @@
+"""Adding batches to a queue's history of finished jobs, and trimming it (values/history.py).
+
+All pools of a queue append to the same history. Each reads the newest batch, and writes after it on
+the condition that no other pool was faster. So the offsets alone tell which batches are beyond the
+size limit, whoever has written them.
+"""
+
+from typing import NamedTuple
+
+from raftnet.client.calls import cluster, keys
+from raftnet.client.calls.execute import execute
+from raftnet.client.calls.state import CallerState
+from raftnet.client.calls.steps import Steps, pause
+from raftnet.client.values.checks import queue_name, to_bytes
+from raftnet.client.values.history import (
+    Batch,
+    decode_records,
+    encode_batch,
+    key_of,
+    size_of,
+    text_of,
+)
+from raftnet.errors import ErrorCode, RefusedError, StateRefusedError
+from raftnet.wire.commands import Status
+from raftnet.wire.reservedkeys import HISTORY
+from raftnet.wire.slots import slot_of
+
+_TRIES_MAX = 30             # to append, while other pools are faster
+_TRIM_COUNT = 200           # batches in one request
+_SMALL_BYTES = 4096         # batches that have this size together are merged
+# A merge renews the time to live of the older records. So a batch takes new records only for this
+# share of that time.
+_OPEN_SHARE = 0.01
+# The leader's status has these words while memory or disk space is short, in every release.
+_SHORT_OF_ROOM = "enqueues and puts"
+
+
+class Page(NamedTuple):
+    """Some batches of a history, the newest first."""
+
+    batches: list[Batch]
+    after: bytes | None     # the key after which more follow
+
+
+def read_page(queue: str, after: str | bytes, limit: int, local: str | None = None) -> Steps[Page]:
+    """Return at least one batch after a key, unless there is none."""
+    prefix = to_bytes(HISTORY.key(queue))
+    while True:
+        has_more, rows = yield keys.page(prefix, after, limit, local)
+        batches = []
+        for key, version, value in rows:
+            batch = Batch.of(key.removeprefix(prefix), version, value)
+            if batch is not None:
+                batches.append(batch)
+        if not (has_more and rows):
+            return Page(batches, None)
+        last_key, _, _ = rows[-1]
+        if batches:
+            return Page(batches, last_key)
+        after = last_key
+
+
+def read_newest(queue: str, local: str | None = None) -> Steps[Batch | None]:
+    """Return the newest batch of a queue, or None if it has no history."""
+    page = yield from read_page(queue, b"", 1, local)
+    if page.batches:
+        return page.batches[0]
+    return None
+
+
+def append(caller: CallerState, queue: str, values: list[bytes], kept_ms: int,
+           pause_s: float) -> Steps[None]:
+    """Add batches to a queue's history. Each time that another pool is faster, wait `pause_s`
+    longer before the next try.
+
+    Raises RefusedError with FULL if memory or disk space is short, even before the nodes refuse
+    writes."""
+    newest = yield from read_newest(queue)      # first, because it finds the queue's shard
+    yield from _check_room(caller, queue)
+    tries = 0
+    while True:
+        try:
+            yield from _append_after(caller, queue, newest, values, kept_ms)
+            return
+        except StateRefusedError as error:
+            tries += 1
+            if error.status != Status.CONFLICT or tries == _TRIES_MAX:
+                raise
+        yield pause(tries * pause_s)
+        newest = yield from read_newest(queue)
+
+
+def _check_room(caller: CallerState, queue: str) -> Steps[None]:
+    nodes = caller.client_state.routes.owner_of(slot_of(queue_name(queue)))
+    leader = yield cluster.leader_status()._replace(nodes=nodes)
+    if _SHORT_OF_ROOM in leader.note:
+        raise RefusedError(ErrorCode.FULL, "the nodes are short of memory or disk space: see "
+                           "`raftnet why`")
+
+
+def _append_after(caller: CallerState, queue: str, newest: Batch | None, values: list[bytes],
+                  kept_ms: int) -> Steps[None]:
+    """Write the batches, unless another pool has appended since `newest` was read."""
+    offset = 0
+    if newest is not None:
+        merged = _merged(newest, values, kept_ms)
+        if merged is not None:
+            unchanged = {"version": newest.version}
+            yield keys.put(key_of(queue, newest.offset), merged, kept_ms / 1000, unchanged)
+            return
+        offset = newest.end
+
+    conditions = []
+    puts = []
+    for value in values:
+        key = key_of(queue, offset)
+        conditions.append({"kv": key, "absent": True})
+        puts.append({"put": key, "value": value, "ttl": kept_ms / 1000})
+        offset += size_of(value)
+    yield from execute(caller, puts, conditions)
+
+
+def _merged(newest: Batch, values: list[bytes], kept_ms: int) -> bytes | None:
+    """Return the newest batch with the new records, or None if they need keys of their own.
+
+    Without merging, a quiet queue would need a key for each job, and ten times the memory."""
+    if len(values) > 1 or len(newest.value) + len(values[0]) > _SMALL_BYTES:
+        return None
+    if newest.header is None or newest.header.kept_ms != kept_ms:
+        return None
+    earlier = decode_records(text_of(newest.value))
+    later = decode_records(text_of(values[0]))
+    if not (earlier and later):
+        return None
+    if later[-1].ended_ms > newest.header.first_ms + _OPEN_SHARE * kept_ms:
+        return None
+    return encode_batch(earlier + later, kept_ms)
+
+
+def trim(caller: CallerState, queue: str, bytes_max: int) -> Steps[None]:
+    """Delete the oldest batches, as far as the history exceeds its size limit."""
+    newest = yield from read_newest(queue)
+    if newest is None or newest.end <= bytes_max:
+        return
+    after: str | bytes | None = key_of(queue, newest.end - bytes_max)
+    while after is not None:
+        page = yield from read_page(queue, after, _TRIM_COUNT)
+        deletes = [{"delete": key_of(queue, batch.offset)} for batch in page.batches]
+        if deletes:
+            yield from execute(caller, deletes, None)
+        after = page.after
