@@ -1,10 +1,12 @@
-"""The lines and JSON fields that `inspect --id` adds about a job and its workflow."""
+"""The lines and JSON fields of `inspect` about a job, its workflow and its record."""
 
 import time
 
 from raftnet.cli.terminal.text import columns, one_line
 from raftnet.client.calls.jobdetails import Details
 from raftnet.client.values.checks import to_bytes
+from raftnet.client.values.history import MESSAGE_BYTES, Record
+from raftnet.report.finishedjobs import as_text
 from raftnet.report.jobtexts import Step, status_text, step_text
 from raftnet.report.jsonforms import Object
 from raftnet.report.queuefindings import counted, shown_name
@@ -28,10 +30,40 @@ def job_lines(message: Listed, now_ms: int, details: Details) -> list[str]:
         lines.append(f"progress: {details.progress}")
     if details.steps or details.is_held or details.unstarted:
         lines.append(f"job {message.id} {status_text(message, now_ms, details, now)}")
-    if details.omitted:
-        lines.append(f"    {counted(details.omitted, 'earlier step')} not shown")
-    rows = [tuple(map(one_line, _cells(step, now))) for step in details.steps]
-    for step, line in zip(details.steps, columns(rows) if rows else (), strict=True):
+    return [*map(one_line, lines), *step_lines(details.steps, details.omitted)]
+
+
+def record_lines(record: Record, with_sent: bool) -> list[str]:
+    """Return the lines of a finished job. Its cells are separated by tabs, as for a message."""
+    cells = [str(record.id), record.outcome]
+    if record.task:
+        cells.append(f"task {record.task}")
+    cells.append(f"attempts {record.attempts}")
+    if with_sent and record.sent_ms:
+        cells.append(f"sent {_local_time(record.sent_ms / 1000)}")
+    cells.append(f"ended {_local_time(record.ended_ms / 1000)}")
+    cells.append(f"took {duration(round(record.duration_us / 1000))}")
+    cells.append(f"by {record.pool}")
+    if record.group:
+        cells.append(f"group {record.group}")
+    if record.size > MESSAGE_BYTES:
+        cells.append(f"{record.message}...")
+    else:
+        cells.append(record.message)
+    lines = ["\t".join(one_line(as_text(cell)) for cell in cells)]
+    if record.reason:
+        lines.append(f"    {one_line(as_text(record.reason))}")
+    return lines
+
+
+def step_lines(steps: list[Step], omitted: int) -> list[str]:
+    """Return a workflow's steps as an indented table. `omitted` earlier steps are not shown."""
+    now = time.time()
+    lines = []
+    if omitted:
+        lines.append(f"    {counted(omitted, 'earlier step')} not shown")
+    rows = [tuple(map(one_line, _cells(step, now))) for step in steps]
+    for step, line in zip(steps, columns(rows) if rows else (), strict=True):
         lines.append(f"    {line}".rstrip())
         for child in step.get("children", ()):
             which = f"{child['task']}, {_job(child['queue'], child['id'])}" if "id" in child else ""
@@ -44,8 +76,12 @@ def _job(queue: str, id: int) -> str:
     return f"job {id} of {shown_name(to_bytes(queue), 255)}"
 
 
+def _local_time(unix_time: float) -> str:
+    return time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(unix_time))
+
+
 def _cells(step: Step, now: float) -> tuple[str, ...]:
     started, seconds = step["started"], step["seconds"]
-    return (time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(started)) if started else "-",
+    return (_local_time(started) if started else "-",
             step["kind"], step["name"], step["state"],
             "-" if seconds is None else duration(round(1000 * seconds)), step_text(step, now))

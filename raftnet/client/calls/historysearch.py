@@ -1,0 +1,180 @@
+"""Searching a queue's history of finished jobs, from the newest record to the oldest.
+
+The nodes know nothing about the history, so the client reads all batches. It parses only those
+whose header or text shows that they may have a match.
+"""
+
+import functools
+import re
+from typing import NamedTuple
+
+from raftnet.client.calls.history import read_newest, read_page
+from raftnet.client.calls.steps import Steps
+from raftnet.client.values.checks import to_bytes
+from raftnet.client.values.history import (
+    Batch,
+    Header,
+    Record,
+    as_stored,
+    decode_records,
+    key_of,
+    text_of,
+)
+from raftnet.errors import MalformedError
+from raftnet.input.quoting import shown
+from raftnet.wire.reservedkeys import KEY_BYTES_MAX
+
+_PAGE_BATCHES = 20          # in one request; the web process parses them without a pause
+_CURSOR = re.compile(r"finished\.([0-9]{1,14})\.([0-9]{1,7})")
+
+
+class Query(NamedTuple):
+    """The conditions that a record must meet. An empty field is no condition."""
+
+    id: int = 0
+    find: str = ""          # in the message, the task or the reason; see `_pattern`
+    task: str = ""
+    group: str = ""
+
+    def header_allows(self, batch: Batch) -> bool:
+        """Return False if the batch's header shows that no record matches."""
+        header = batch.header
+        if header is None:
+            return False
+        return not self.id or header.lowest_id <= self.id <= header.highest_id
+
+    def text_allows(self, text: bytes) -> bool:
+        """Return False if the JSON of a batch shows that no record matches."""
+        if self.id and b"[%d," % self.id not in text:       # the start of its record
+            return False
+        if self.task and as_stored(self.task) not in text:
+            return False
+        if not self.find:
+            return True
+        escaped = as_stored(self.find)[1:-1].lower()        # without the quotes
+        if escaped.isdigit() and b"\\u" not in text:        # such an escape ends in digits
+            # This is a faster and less exact form of `_pattern`, for the many numbers in a batch.
+            return re.search(b"%b(?![0-9])(?<![1-9]%b)" % (escaped, escaped), text) is not None
+        return escaped in text.lower()
+
+    def matches(self, record: Record) -> bool:
+        if self.id and record.id != self.id:
+            return False
+        if self.task and record.task != self.task:
+            return False
+        if self.group and record.group != self.group:
+            return False
+        pattern = _pattern(_folded(self.find))
+        return any(pattern.search(_folded(text))
+                   for text in (record.message, record.task, record.reason))
+
+
+@functools.lru_cache(maxsize=16)
+def _pattern(text: bytes) -> re.Pattern[bytes]:
+    """Return the pattern of a search text. A number matches only as a whole, apart from leading
+    zeros. Otherwise the orders 1230 and 5123 would hide the older order 123."""
+    if text.isdigit():
+        return re.compile(b"(?<![0-9])0*%b(?![0-9])" % text)
+    return re.compile(re.escape(text))
+
+
+def _folded(text: str) -> bytes:
+    """Return a text with its ASCII letters in lower case, as the nodes compare messages."""
+    return text.encode("utf-8", "surrogatepass").lower()
+
+
+class Cursor(NamedTuple):
+    """Where a search continues: with the first records of a batch, and then older batches."""
+
+    offset: int
+    records_left: int
+
+    @classmethod
+    def parse(cls, text: str) -> "Cursor":
+        """Raises MalformedError."""
+        match = _CURSOR.fullmatch(text)
+        if match is None:
+            raise MalformedError(f"{shown(text)} is not a cursor of finished jobs: use the one "
+                                 "that came with the previous page")
+        return cls(int(match[1]), int(match[2]))
+
+    def __str__(self) -> str:
+        return f"finished.{self.offset}.{self.records_left}"
+
+
+class Match(NamedTuple):
+    """A record, and where the search continues after it."""
+
+    record: Record
+    cursor: Cursor
+
+
+class Period(NamedTuple):
+    """When the oldest and the newest job of a history ended, as Unix times."""
+
+    start: float
+    end: float
+
+
+class Found(NamedTuple):
+    """The result of a search."""
+
+    matches: list[Match]
+    after: Cursor | None    # None if the search has reached the end of the history
+    period: Period | None   # known only at the end; None if the queue has no history
+
+
+def search(queue: str, query: Query, limit: int, after: Cursor | None = None,
+           local: str | None = None, requests_max: int | None = None) -> Steps[Found]:
+    """Return up to `limit` matches. With `requests_max`, the search may end early with fewer."""
+    if len(to_bytes(key_of(queue, 0))) > KEY_BYTES_MAX:
+        return Found([], None, None)
+    matches: list[Match] = []
+    last_key: str | bytes | None = b""
+    if after is not None:
+        last_key = key_of(queue, after.offset + 1)
+    oldest = None
+    requests = 0
+    while last_key is not None:
+        page = yield from read_page(queue, last_key, _PAGE_BATCHES, local)
+        for batch in page.batches:
+            oldest = batch.header or oldest
+            for match in _matches_in(batch, query, after):
+                if len(matches) == limit:       # so the next page is not empty
+                    return Found(matches, matches[-1].cursor, None)
+                matches.append(match)
+                if query.id and len(matches) == limit:      # an id seldom has a further record
+                    return Found(matches, match.cursor, None)
+        last_key = page.after
+        requests += 1
+        if last_key is not None and requests == requests_max:
+            return Found(matches, Cursor(page.batches[-1].offset, 0), None)
+
+    newest = yield from read_newest(queue, local)
+    return Found(matches, None, _period(oldest, newest))
+
+
+def _period(oldest: Header | None, newest: Batch | None) -> Period | None:
+    """Return the period of a history. If one of its ends is damaged or gone, use the other."""
+    if newest is None:
+        return None
+    last = newest.header or oldest
+    first = oldest or last
+    if first is None or last is None:
+        return None
+    return Period(first.first_ms / 1000, last.last_ms / 1000)
+
+
+def _matches_in(batch: Batch, query: Query, after: Cursor | None) -> list[Match]:
+    """Return the matches in a batch that follow the cursor, the newest first."""
+    if not query.header_allows(batch):
+        return []
+    text = text_of(batch.value)
+    if not query.text_allows(text):
+        return []
+    records = decode_records(text)
+    if after is not None and after.offset == batch.offset:
+        del records[after.records_left:]
+    matches = [Match(record, Cursor(batch.offset, index))
+               for index, record in enumerate(records) if query.matches(record)]
+    return matches[::-1]

@@ -1,0 +1,72 @@
+"""The records of a queue's history as JSON and sentences, for `inspect` and the dashboard."""
+
+from raftnet.client.calls.historysearch import Period
+from raftnet.client.values.history import Record
+from raftnet.report.jobtexts import Step
+from raftnet.report.jsonforms import Object, printable, text_object
+from raftnet.report.statusview import duration
+
+STATUS_TEXTS = {
+    "done": "is done",
+    "failed": "has failed",
+    "cancelled": "was cancelled",
+    "skipped": "was skipped, so its task did not run",
+}
+
+
+def record_object(record: Record) -> Object:
+    """Convert a record, without its steps. Times are Unix times."""
+    sent = None
+    if record.sent_ms:
+        sent = record.sent_ms / 1000
+    return {
+        "id": record.id,
+        "task": as_text(record.task),
+        "outcome": as_text(record.outcome),
+        "reason": as_text(record.reason),
+        "attempts": record.attempts,
+        "pool": as_text(record.pool),
+        "group": as_text(record.group),
+        "sent": sent,
+        "ended": record.ended_ms / 1000,
+        "duration_s": record.duration_us / 1_000_000,
+        "size": record.size,
+        **text_object("text", as_bytes(record.message)),
+    }
+
+
+def step_rows(record: Record) -> list[Step]:
+    """Return a record's steps in the form that the steps of an unfinished workflow have."""
+    rows = []
+    for step in record.steps:
+        row = step._asdict()
+        child_count = row.pop("children")
+        if child_count:
+            row["count"] = child_count
+        rows.append(row)
+    return rows
+
+
+def period_text(period: Period | None, now: float) -> str:
+    """Return how far back a history goes, as the end of a sentence about it."""
+    if period is None:
+        return "is off or empty: to record finished jobs, run the pools with --history 7d"
+    return (f"goes back {_age(period.start, now)}, and its newest job ended "
+            f"{_age(period.end, now)} ago")
+
+
+def _age(time: float, now: float) -> str:
+    return duration(1000 * max(1, round(now - time)))
+
+
+def as_bytes(text: str) -> bytes:
+    """Return the bytes that a text of a record stands for."""
+    try:
+        return text.encode("utf-8", "surrogateescape")
+    except UnicodeEncodeError:
+        return text.encode("utf-8", "backslashreplace")
+
+
+def as_text(text: str) -> str:
+    """Return a text of a record without lone surrogates."""
+    return printable(as_bytes(text))
