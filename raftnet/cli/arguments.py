@@ -227,6 +227,14 @@ def ttl(text: str) -> float:
     return _bounded(text, "ttl_ms_max")
 
 
+def kept_time(text: str) -> float:
+    """Return the time for which keys are kept, in seconds above 0."""
+    seconds = ttl(text)
+    if not seconds:
+        raise argparse.ArgumentTypeError(f"expected a duration greater than 0, got {shown(text)}")
+    return seconds
+
+
 def _bounded(text: str, limit: str) -> float:
     seconds = wait(text)
     try:

@@ -130,7 +130,8 @@ class Client(Runner):
              time_limit_s: Time | None = None, concurrency: int = 1, max_jobs: int | None = None,
              setup: Callable[[], object] | str | None = None, burst: bool = False,
              start_limit_s: Time | None = None, tracebacks: bool = True,
-             preload: bool = False) -> None:
+             preload: bool = False, history_s: Time | None = None,
+             history_size: int | str | None = None) -> None:
         """Run one worker pool for several queues, which take turns. `message.queue` is the name of
         a message's queue. `function` may also be an app of raftnet.tasks. Without `queues`, the
         pool serves the app's queues, or else "default". The other arguments are those of
@@ -141,7 +142,8 @@ class Client(Runner):
         WorkerPool(served, function, processes, lease_s, prefetch,
                    grace_s, time_limit_s=time_limit_s, concurrency=concurrency, max_jobs=max_jobs,
                    setup=setup, burst=burst, start_limit_s=start_limit_s,
-                   tracebacks=tracebacks, preload=preload).run()
+                   tracebacks=tracebacks, preload=preload,
+                   history_s=history_s, history_size=history_size).run()
 
     def queues(self, local: str | None = None) -> list[tuple[str, int]]:
         """(name, ready messages) of every queue that holds messages, ready or not, or was

@@ -218,7 +218,8 @@ class Queue:
              time_limit_s: Time | None = None, concurrency: int = 1, max_jobs: int | None = None,
              setup: Callable[[], object] | str | None = None, burst: bool = False,
              start_limit_s: Time | None = None, tracebacks: bool = True,
-             preload: bool = False) -> None:
+             preload: bool = False, history_s: Time | None = None,
+             history_size: int | str | None = None) -> None:
         """Call the function with each message, in a pool of processes, until Ctrl-C or SIGTERM:
 
             def mail(message):
@@ -249,6 +250,8 @@ class Queue:
         the dashboard. Whoever can read the queue's keys can read the data in it.
         `preload`: run the imports and `setup` once, and fork the processes; not on Windows or
         macOS. Threads and connections do not survive a fork.
+        `history_s`: keep a record of each finished job for this long, for `inspect` and the
+        dashboard. `history_size` limits the records of each queue (default: "16M").
 
         Client.work serves several queues. To stop a pool from another thread, use WorkerPool in
         raftnet.client.workers.pool, which has the same arguments, and `run` and `stop`.
@@ -256,7 +259,8 @@ class Queue:
         from raftnet.client.workers.pool import WorkerPool      # slow to load, seldom needed
         WorkerPool(self, function, processes, lease_s, prefetch, grace_s, time_limit_s=time_limit_s,
                    concurrency=concurrency, max_jobs=max_jobs, setup=setup, burst=burst,
-                   start_limit_s=start_limit_s, tracebacks=tracebacks, preload=preload).run()
+                   start_limit_s=start_limit_s, tracebacks=tracebacks, preload=preload,
+                   history_s=history_s, history_size=history_size).run()
 
     # --- looking at it; with `local`, as that node alone knows it, however old that is; there the
     # replicated time stands still while nothing is written

@@ -16,7 +16,7 @@ from raftnet.input.redaction import hide_tokens
 # These were added after a release, so they yield to other options: --se still means --servers.
 _NEWER_OPTIONS = ("--secret", "--https", "--setup", "--time-limit", "--quiet", "--log-format",
                   "--max-leased", "--rate", "--result", "--state", "--aws", "--shards",
-                  "--no-tracebacks", "--running", "--preload")
+                  "--no-tracebacks", "--running", "--preload", "--history", "--history-size")
 OPTIONS_MAX = 5_000         # argparse takes quadratic time for them
 MESSAGE_MAX = 500           # characters of an error of argparse, which quotes whole arguments
 

@@ -10,7 +10,8 @@ from tests.cli.test_completion import all_parsers
 
 NEWER = {"--secret", "--time-limit", "--concurrency", "--max-jobs", "--setup", "--burst", "--quiet",
          "--log-format", "--group", "--keep", "--group-limit", "--max-leased", "--rate",
-         "--result", "--state", "--aws", "--shards", "--no-tracebacks", "--running", "--preload"}
+         "--result", "--state", "--aws", "--shards", "--no-tracebacks", "--running", "--preload",
+         "--history", "--history-size"}
 TOKEN = f"{'ab' * 16}:1"
 
 

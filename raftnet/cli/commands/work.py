@@ -66,6 +66,11 @@ COMMANDS = Commands()
     argument("--no-tracebacks", action="store_true", help="do not store the tracebacks of failed "
              "jobs in the cluster, where `inspect --id` and the dashboard show them; they may "
              "contain your users' data"),
+    argument("--history", metavar="TIME", type=kinds.kept_time, help="keep a record of each "
+             "finished job for this long, such as 7d, where `inspect` and the dashboard find it; "
+             "it has the start of the job's arguments (default: no history)"),
+    argument("--history-size", metavar="SIZE", type=kinds.size, help="approximate memory for the "
+             "history of each queue; beyond it, the oldest records are deleted (default: 16M)"),
     argument("--quiet", action="store_true", help="log only failures and warnings"),
     argument("--log-format", type=str.lower, choices=("terminal", "file", "json"),
              help="file adds the date to each time, and json writes one object per line (default: "
@@ -97,6 +102,7 @@ def work(client: Client, arguments: argparse.Namespace, output: Output) -> int:
         max_jobs=arguments.max_jobs, setup=arguments.setup, burst=arguments.burst,
         start_limit_s=arguments.start_limit, reload=arguments.reload,
         tracebacks=not arguments.no_tracebacks, preload=arguments.preload,
+        history_s=arguments.history, history_size=arguments.history_size,
         client_for=None if arguments.servers else client_for)
     with printed_log(output.stderr, arguments.log_format, arguments.quiet):
         try:

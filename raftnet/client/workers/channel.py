@@ -33,6 +33,7 @@ from typing import Any, NamedTuple
 
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.values.endings import Ending
+from raftnet.client.values.history import Step
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.values.results import JobResult
 from raftnet.client.workers.attempts import Cause
@@ -43,7 +44,7 @@ from raftnet.wire.queueresults import Outcome
 #   2  commit 05513d5: Logged, EXITED, Described, Deployed, Imported, and a task's name in STARTED
 #   3  Stop, Aborted, Usage, Retried, a Policy in STARTED, and the longer SUCCEEDED; the pool, not
 #      the worker, times async jobs
-#   4  Failed replaces Finished and Retried
+#   4  Failed replaces Finished and Retried; Summary
 VERSION = 4
 
 PROBE = "probe"             # the pool asks a worker with async jobs to send a Blocker
@@ -81,6 +82,7 @@ class Startup(NamedTuple):
     is_first: bool = False          # the worker must send Described and Deployed
     reports_imports: bool = False   # the worker must send Imported, for --reload
     sent_version: int = 0           # pools of versions 1 and 2 send none
+    keeps_history: bool = False     # the worker must send Summary
 
     @property
     def version(self) -> int:
@@ -165,6 +167,18 @@ class Failed(NamedTuple):
     ending: Ending
     trace: str          # empty if the function has chosen its ending, or was stopped
     is_retry: bool      # the function has raised Retry from the exception in `trace`
+
+
+class Summary(NamedTuple):
+    """What the history needs to know about a workflow, or about a job whose task was not called.
+
+    It precedes the report of the job's end.
+    """
+
+    delivery: int
+    has_run: bool
+    steps: list[Step]
+    steps_omitted: int
 
 
 class Finished(NamedTuple):

@@ -6,6 +6,7 @@ exception inside the job. That exception is *pending* until it has been delivere
 
 import threading
 from collections.abc import Callable
+from typing import Any
 
 from raftnet.client.values.endings import Cancelled, Ending, SoftTimeLimit
 from raftnet.client.values.receipts import LeasedMessage
@@ -23,6 +24,8 @@ class Control:
     was_interrupted = False
     # False if the message was settled without a call of its task.
     has_run = True
+    # A workflow's stored entries, once its run has read them. The history's steps come from them.
+    entries: dict[str, Any] | None = None
     # Whether a child of a gather may leave its acknowledgement to the pool, which then wakes the
     # parent.
     pool_wakes_parents = False

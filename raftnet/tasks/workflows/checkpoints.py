@@ -123,6 +123,7 @@ class Checkpoints:
             with self.lock, self.guarded():
                 if self._entries is None:
                     self._entries = self._read()
+                    self.control.entries = self._entries
         return self._entries
 
     def _read(self) -> Entries:

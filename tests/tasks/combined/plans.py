@@ -14,7 +14,8 @@ DISTURBANCES = ("deploy", "older code", "cancel", "outage")
 POOL = {"concurrency": [4, 30, 30], "prefetch": [3, "auto"], "processes": [2], "max_jobs": [60],
         "time_limit_s": [600], "lease_s": [600], "grace_s": [600], "start_limit_s": [600],
         "tracebacks": [False]}
-NEWER_POOL = {"preload": [True]}        # drawn last, so that a chosen seed keeps its other options
+# These are drawn last, one after another, so that a chosen seed keeps its other options.
+NEWER_POOL = {"preload": [True], "history_s": ["1h"]}
 QUEUE = {"dead_letter": ["shop/failed"], "delivery_limit": [0], "ttl": ["1h"],
          "max_messages": [1000], "max_bytes": ["10M"], "overflow": ["dead-letter"],
          "dedup_window": ["1h"], "backoff": ["100ms"], "backoff_max": ["500ms"],
@@ -34,6 +35,7 @@ NOT_DRAWN = {
              "setup": "it runs before any job",
              "burst": "such a pool exits before delayed jobs are due",
              "reload": "it is a deploy that a file's change starts",
+             "history_size": "no round comes near the smallest size",
              "client_for": "it only chooses the cluster"},
     "queue": {"paused": "no job would run"},
     "task": {"queue": "each task gets one of its round's queues"},
@@ -93,8 +95,9 @@ def draw(seed, round_count, series_per_round):
                   for place in range(series_per_round)]
         pool = _POOL_DEFAULTS | _options(chance, POOL, share=0.6)
         rounds.append(Round(disturbance, pool, queues, series))
-    for round in rounds:
-        round.pool.update(_options(chance, NEWER_POOL, share=0.5))
+    for name, values in NEWER_POOL.items():
+        for round in rounds:
+            round.pool.update(_options(chance, {name: values}, share=0.5))
     return rounds
 
 

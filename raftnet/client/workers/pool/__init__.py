@@ -20,16 +20,19 @@ from raftnet.client.values.checks import (
     bounded_milliseconds,
     check_count,
 )
+from raftnet.client.values.history import SIZE_DEFAULT, SIZE_MIN
 from raftnet.client.values.times import FORMS, Time, to_seconds
 from raftnet.client.workers.channel import Program
 from raftnet.client.workers.functions import Function, describe_program, pack
 from raftnet.client.workers.pool.cluster import Cluster
 from raftnet.client.workers.pool.forking import check_can_fork
+from raftnet.client.workers.pool.history import Retention
 from raftnet.client.workers.pool.log import PoolLog
 from raftnet.client.workers.pool.supervisor import Options, Supervisor
 from raftnet.client.workers.reloading import POLL_S, Sources
 from raftnet.client.workers.signals import Signals
 from raftnet.errors import MalformedError, NoAnswerError, RaftnetError
+from raftnet.input.quantities import read_size
 
 PROCESSES_MAX = 1_000
 QUEUES_MAX = 1_000
@@ -62,7 +65,8 @@ class WorkerPool:
                  max_jobs: int | None = None, setup: Function | str | None = None,
                  burst: bool = False, start_limit_s: Time | None = None, reload: bool = False,
                  client_for: Callable[[Endpoint], ClientBase] | None = None,
-                 tracebacks: bool = True, preload: bool = False) -> None:
+                 tracebacks: bool = True, preload: bool = False, history_s: Time | None = None,
+                 history_size: int | str | None = None) -> None:
         if preload:
             check_can_fork()
         self._client, queues = _client_and_queues(messages)
@@ -83,7 +87,8 @@ class WorkerPool:
             start_limit_s=_checked_limit(start_limit_s, "start_limit_s"),
             client_for=client_for,
             tracebacks=bool(tracebacks),
-            preload=bool(preload))
+            preload=bool(preload),
+            retention=_checked_retention(history_s, history_size))
         self._reloads = bool(reload)
         self._is_stopped = False
         self._is_hurried = False        # after a second signal, running jobs get no grace time
@@ -229,6 +234,26 @@ def _checked_grace(time: Time) -> float:
     if not seconds >= 0:        # also refuses NaN
         raise MalformedError(f"grace_s must be {FORMS}, not {time!r}")
     return seconds
+
+
+def _checked_retention(time: Time | None, size: int | str | None) -> Retention | None:
+    """Return the limits of the history, or None if it is off."""
+    if time is None:
+        if size is not None:
+            raise MalformedError("the history has a size, but is off: add --history 7d, or "
+                                 'history_s="7d" in Python')
+        return None
+    kept_ms = bounded_milliseconds(time, "history_s", "ttl_ms_max")
+    if not kept_ms:
+        raise MalformedError(f"history_s must be a time above 0, or None, not {time!r}")
+    if size is None:
+        return Retention(kept_ms, SIZE_DEFAULT)
+    if isinstance(size, str):
+        size = read_size(size)
+    if not isinstance(size, int) or size < SIZE_MIN:
+        raise MalformedError("the history's size must be a number of bytes of at least 1M, not "
+                             f"{size!r:.100}")
+    return Retention(kept_ms, size)
 
 
 def _checked_limit(time: Time | None, name: str) -> float | None:

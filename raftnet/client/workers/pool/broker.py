@@ -35,6 +35,7 @@ from raftnet.client.workers.core.core import PoolCore
 from raftnet.client.workers.core.jobs import Job
 from raftnet.client.workers.pool import polls
 from raftnet.client.workers.pool.cluster import Call, Cluster
+from raftnet.client.workers.pool.history import History
 from raftnet.client.workers.pool.log import PoolLog
 from raftnet.client.workers.pool.publishing import Publisher
 from raftnet.client.workers.pool.settling import Settler
@@ -52,7 +53,7 @@ class Broker:
     """The requests of one pool. `clock` returns the core's time."""
 
     def __init__(self, core: PoolCore, cluster: Cluster, log: PoolLog,
-                 clock: Callable[[], float]) -> None:
+                 clock: Callable[[], float], history: History | None = None) -> None:
         self.sweeping = Sweeping(cluster)
         self.publisher = Publisher(core, cluster, clock)
         self._core = core
@@ -61,7 +62,7 @@ class Broker:
         self._clock = clock
         self._encoded_names = {queue: queue_name(queue) for queue in core.settings.queues}
         self._lease_s = core.settings.lease_s
-        self._settler = Settler(core, cluster, log, clock, self.publisher, self.sweeping)
+        self._settler = Settler(core, cluster, log, clock, self.publisher, self.sweeping, history)
 
     def perform(self, request: Request) -> Coroutine[Any, Any, None]:
         """Return the coroutine that sends a request and answers the core. If it raises an

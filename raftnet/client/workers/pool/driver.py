@@ -25,6 +25,7 @@ from raftnet.client.workers.core.jobs import FINISHED, Job, Settings, Worker
 from raftnet.client.workers.pool.advice import Advisor
 from raftnet.client.workers.pool.broker import Broker
 from raftnet.client.workers.pool.cluster import Cluster
+from raftnet.client.workers.pool.history import History, Retention
 from raftnet.client.workers.pool.log import PoolLog
 from raftnet.client.workers.pool.process import WorkerDiedError, WorkerProcess
 from raftnet.client.workers.pool.tracebacks import Tracebacks
@@ -34,17 +35,21 @@ class Driver:
     """Runs the core of one pool on the current event loop.
 
     `on_end` is called with an error that ends the pool, or with None when a pool with `--burst` has
-    nothing left to do."""
+    nothing left to do. Without a `retention`, the pool keeps no history."""
 
     def __init__(self, settings: Settings, cluster: Cluster, log: PoolLog, stores_tracebacks: bool,
-                 on_end: Callable[[BaseException | None], None]) -> None:
+                 on_end: Callable[[BaseException | None], None],
+                 retention: Retention | None = None) -> None:
         self.core = PoolCore(settings, cluster)
         self.advisor = Advisor(self.core, cluster)
         self._log = log
         self._on_end = on_end
         self._stores_tracebacks = stores_tracebacks
         self._loop = asyncio.get_running_loop()
-        self._broker = Broker(self.core, cluster, log, self._loop.time)
+        self._history: History | None = None
+        if retention is not None:
+            self._history = History(retention, cluster, log, self._loop.time)
+        self._broker = Broker(self.core, cluster, log, self._loop.time, self._history)
         self.publisher = self._broker.publisher
         self._tracebacks = Tracebacks(cluster, log)
         self._processes: dict[Worker, WorkerProcess] = {}
@@ -137,6 +142,9 @@ class Driver:
             return True
         if isinstance(report, channel.Settled) and job is not None:
             core.settled_itself(job, report.ending, report.outcome)
+        elif isinstance(report, channel.Summary):
+            if job is not None and self._history is not None:
+                self._history.note_summary(job, report)
         elif isinstance(report, channel.Logged):
             if core.settings.concurrency == 1:
                 # The record belongs to the only running job, whichever thread has logged it.
@@ -217,7 +225,10 @@ class Driver:
         while tasks := self._tasks_in_flight(Lease, Settle, Requeue):
             await asyncio.wait(tasks)
         await self._tracebacks.finish()
-        await asyncio.gather(self._broker.sweeping.finish(), self.publisher.finish())
+        last_writes = [self._broker.sweeping.finish(), self.publisher.finish()]
+        if self._history is not None:
+            last_writes.append(self._history.finish())
+        await asyncio.gather(*last_writes)
 
     def close(self) -> None:
         """Give up the remaining requests, and log the jobs whose messages are not settled."""
@@ -225,6 +236,8 @@ class Driver:
         self._tracebacks.abandon()
         self._broker.sweeping.abandon()
         self.publisher.abandon()
+        if self._history is not None:
+            self._history.abandon()
         for task in self._tasks_in_flight(object):
             task.cancel()
         for job in itertools.chain(*self.core.jobs.by_state[FINISHED:]):

@@ -27,6 +27,7 @@ from raftnet.client.workers.core.jobs import Job, by_route
 from raftnet.client.workers.pool import polls
 from raftnet.client.workers.pool.cluster import Cluster
 from raftnet.client.workers.pool.combined import Combined
+from raftnet.client.workers.pool.history import History
 from raftnet.client.workers.pool.log import PoolLog
 from raftnet.client.workers.pool.publishing import Publisher
 from raftnet.client.workers.pool.sweeping import Sweeping
@@ -47,13 +48,14 @@ class Settler:
     """Carries out the core's Settle requests. `clock` returns the core's time."""
 
     def __init__(self, core: PoolCore, cluster: Cluster, log: PoolLog, clock: Callable[[], float],
-                 publisher: Publisher, sweeping: Sweeping) -> None:
+                 publisher: Publisher, sweeping: Sweeping, history: History | None) -> None:
         self._core = core
         self._cluster = cluster
         self._log = log
         self._clock = clock
         self._publisher = publisher
         self._sweeping = sweeping
+        self._history = history
         # The arguments of a lease are encoded once, because most acknowledgements carry a lease.
         self._encoded_names = {queue: queue_name(queue) for queue in core.settings.queues}
         self._lease_s = core.settings.lease_s
@@ -91,9 +93,11 @@ class Settler:
         self._conclude(settle, settings_by_queue)
 
     def _conclude(self, settle: Settle, settings_by_queue: dict[str, _QueueSettings]) -> None:
-        """Answer the core, and pass the jobs to the figures, the sweeps and the log."""
+        """Answer the core, and pass the jobs to the figures, history, sweeps and log."""
         self._core.settled(settle, self._clock())
         self._publisher.add(settle.jobs)
+        if self._history is not None:
+            self._history.add(settle.jobs)
         for job in settle.jobs:
             if job.task and job.is_acknowledged:
                 self._sweeping.add(job.message)

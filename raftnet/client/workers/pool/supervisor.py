@@ -29,6 +29,7 @@ from raftnet.client.workers.core.jobs import Settings
 from raftnet.client.workers.pool.cluster import Cluster
 from raftnet.client.workers.pool.driver import Driver
 from raftnet.client.workers.pool.forking import ForkedProcess, TemplateProcess
+from raftnet.client.workers.pool.history import Retention
 from raftnet.client.workers.pool.log import PoolLog
 from raftnet.client.workers.pool.orphans import Orphans
 from raftnet.client.workers.pool.process import (
@@ -59,6 +60,7 @@ class Options(Settings):
     client_for: Callable[[Endpoint], ClientBase] | None
     tracebacks: bool
     preload: bool
+    retention: Retention | None     # of the history; None if the pool keeps none
 
 
 class Supervisor:
@@ -100,7 +102,8 @@ class Supervisor:
         self._cluster = cluster
         self._queues = options.queues or app_queues or ["default"]
         settings = dataclasses.replace(options, queues=self._queues)
-        self._driver = Driver(settings, cluster, self._log, options.tracebacks, on_end=self._end)
+        self._driver = Driver(settings, cluster, self._log, options.tracebacks, self._end,
+                              options.retention)
 
     def stop(self, hurry: bool = False) -> None:
         """Start no more jobs. With `hurry`, do not wait for the running ones either."""
@@ -362,7 +365,8 @@ class Supervisor:
             log_levels=forwarding.levels(),
             is_first=is_first and not self._is_deployed,
             reports_imports=self._sources is not None,
-            sent_version=channel.VERSION)
+            sent_version=channel.VERSION,
+            keeps_history=options.retention is not None)
 
     async def _report_slow_start(self, process: WorkerProcess) -> None:
         """Warn at intervals about a process that is still starting. `_start` cancels this."""

@@ -82,7 +82,7 @@ def outcome_of(job: Job) -> str:
     return "failed"
 
 
-def _reason_of(job: Job) -> str:
+def reason_of(job: Job) -> str:
     """Return the text that says why a job has failed."""
     if job.result is not None and job.result.failed:
         return job.result.data.decode(errors="replace")
@@ -162,7 +162,7 @@ class Tally:
 
     def note_failure(self, job: Job, now: float) -> None:
         """Remember why a job has failed. The attempt itself is counted by `add`."""
-        text = _reason_of(job)
+        text = reason_of(job)
         kind = kind_of(text)
         weight = 1.0
         earlier = self._reasons.pop(kind, None)

@@ -12,6 +12,7 @@ import inspect
 import os
 import pathlib  # noqa: F401  # ending_after needs it, and a failed job may leave no descriptor free
 import threading
+import time
 import traceback
 from collections.abc import Iterator
 from functools import partial
@@ -27,6 +28,7 @@ from raftnet.client.values.endings import (
     has_failed,
     is_request,
 )
+from raftnet.client.values.history import STEPS_MAX, steps_of
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.values.results import JobResult
 from raftnet.client.workers import outages
@@ -50,6 +52,7 @@ from raftnet.client.workers.channel import (
     Settled,
     Startup,
     Stop,
+    Summary,
     Usage,
     message_of,
 )
@@ -256,6 +259,8 @@ class Runner:
         is_usage_due = self._last_job_ended_at > self._usage_baseline.wall_s + _USAGE_INTERVAL_S
         if is_usage_due and self._pool_speaks_v3:
             self._report_usage()
+        if self._startup.keeps_history:
+            self._report_summary(message)
 
         if Cause.TIME_LIMIT in control.causes:      # a failure, even if the job has returned
             self._report_failure(message, error)
@@ -281,6 +286,18 @@ class Runner:
             self._channel.send((SUCCEEDED, message.delivery, control.is_child, *result_fields))
         else:
             self._channel.send(Finished(message.delivery, ACK, trace="", result=result))
+
+    def _report_summary(self, message: LeasedMessage) -> None:
+        """Report the steps of a workflow, or that the job's task was not called."""
+        control = message._control
+        if control.has_run and not control.entries:
+            return
+        if message._ending is not None and message._ending.verb == "release":
+            return      # the job continues later
+        steps = steps_of(control.entries or {}, time.time())
+        newest = steps[-STEPS_MAX:]
+        self._channel.send(
+            Summary(message.delivery, control.has_run, newest, len(steps) - len(newest)))
 
     def _report_usage(self) -> None:
         """Report the CPU time since the baseline, and start a new period."""
