@@ -16,6 +16,7 @@ from raftnet.cli.commands import (
     local_option,
     one_of,
 )
+from raftnet.cli.commands.finishedjobs import FINISHED, FinishedJobs
 from raftnet.cli.display import deadletterhint
 from raftnet.cli.display.joblines import job_fields, job_lines
 from raftnet.cli.display.messagelines import (
@@ -52,7 +53,7 @@ _DEAD, _ALL = "dead", "all"
 _DEAD_SHOWN = 10
 _ENDED = {"done": "is done", "failed": "has failed"}
 _OPTIONS = (
-    argument("--state", metavar="STATE", type=str.lower, choices=(*STATES, _DEAD),
+    argument("--state", metavar="STATE", type=str.lower, choices=(*STATES, _DEAD, FINISHED),
              help="list the messages in this state (default: ready; with --id, --find or --group, "
              "all)"),
     argument("--group", metavar="GROUP", type=kinds.group,
@@ -62,8 +63,8 @@ _OPTIONS = (
              "case of ASCII letters is ignored"),
     one_of(argument("--id", metavar="ID", type=kinds.message_id,
                     help="show only this message, even if it has become a dead letter; also show "
-                    "a workflow's steps, an example traceback, or the result of a finished job "
-                    "(on stderr, if stdout is piped)"),
+                    "a workflow's steps, an example traceback, or the result and record of a "
+                    "finished job (on stderr, if stdout is piped)"),
            argument("--after", metavar="CURSOR", type=str.strip,
                     help="continue after this cursor or message id; if more messages follow, "
                     "stderr shows the command for the next page, and with --json each message "
@@ -78,7 +79,8 @@ states:
   leased     in flight
   behind     waits for its turn in a group
   all        any of the states above
-  dead       is in the queue's dead-letter queue"""
+  dead       is in the queue's dead-letter queue
+  finished   is in the history of `work --history`; the newest comes first"""
 
 
 @COMMANDS.add(
@@ -95,9 +97,12 @@ states:
     local_option(more="; times may be relative to that log entry"), stray_word="queue",
     epilog=_EPILOG,
     examples=("inspect -q jobs.dead", "inspect -q jobs --state delayed -n 100",
-              "inspect -q jobs --state dead --find KeyError", "inspect -q jobs --id 17"))
+              "inspect -q jobs --state dead --find KeyError", "inspect -q jobs --id 17",
+              "inspect -q jobs --state finished --find 4711"))
 def inspect(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print messages, each followed by its history."""
+    if arguments.state == FINISHED:
+        return FinishedJobs(client, arguments, output).print_listing()
     if is_wanted(arguments):
         return Listing(client, arguments, output).run()
     if arguments.count > _SHOWN_MAX:
@@ -129,6 +134,7 @@ class Listing:
         self._output = output
         self._json = output.json_list()
         self._shown = 0
+        self._has_shown_ended_job = False           # as a dead letter, or by its result
         self._after: str | None = arguments.after   # where to continue; None at the end
         self._counts: dict[str, int] = {}
         self._searched: list[str] = []              # the names of the queues
@@ -155,6 +161,7 @@ class Listing:
             self._show_dead_matches()
             deadletterhint.say_dead_letters(self._client, arguments, output,
                                             f"search it with `{again}`")
+        self._show_finished_jobs()
         self._advise("more messages follow; for the next page, run")
         return DONE if self._shown else NOTHING_THERE
 
@@ -237,6 +244,17 @@ class Listing:
             self._output.say(text)
         return found
 
+    def _show_finished_jobs(self) -> None:
+        """Add the records that --find or --id selects. They do not change the exit status."""
+        arguments = self._arguments
+        if arguments.state not in (None, _ALL) or arguments.after or self._output.as_json:
+            return
+        is_missing_id = arguments.id is not None and not self._shown
+        if arguments.find or is_missing_id:
+            finished = FinishedJobs(self._client, arguments, self._output)
+            explains_absence = not (self._shown or self._has_shown_ended_job)
+            finished.print_after_messages(self._add, explains_absence)
+
     def _show_dead_matches(self) -> None:
         """Add the first dead letters that a search finds. They do not change the exit status."""
         arguments, client = self._arguments, self._client
@@ -247,6 +265,7 @@ class Listing:
                 now_ms, page = client.queue(name).inspect(
                     min(arguments.count, _DEAD_SHOWN), arguments.local, find=arguments.find,
                     group=arguments.group)
+                self._has_shown_ended_job |= bool(page)
                 self._add([str(line).expandtabs() for each in page for line in listed_lines(
                     each, _DEAD, now_ms, arguments.sent, True)])
 
@@ -287,6 +306,7 @@ class Listing:
             output.say(f"no {state}message {arguments.id} in queue {where} matches; use --id alone "
                        "to find it in any state")
         elif (job := self._details(None, arguments.queue)) and job.outcome.state in _ENDED:
+            self._has_shown_ended_job = True
             text = excerpt(printable(job.outcome.data), 1000)
             output.say(f"job {arguments.id} of queue {arguments.queue!r} "
                        f"{_ENDED[job.outcome.state]}{text and ': '}{text}")

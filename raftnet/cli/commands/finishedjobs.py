@@ -1,0 +1,109 @@
+"""The part of `inspect` that reads a queue's history of finished jobs."""
+
+import argparse
+import time
+from collections.abc import Callable
+
+from raftnet.cli.display.joblines import record_lines, step_lines
+from raftnet.cli.exitstatus import DONE, NOTHING_THERE
+from raftnet.cli.nextcommand import command_again
+from raftnet.cli.output import Output
+from raftnet.client.calls.historysearch import Cursor, Found, Match, Query, search
+from raftnet.client.client import Client
+from raftnet.client.running import perform
+from raftnet.errors import RaftnetError
+from raftnet.report.finishedjobs import period_text, record_object, step_rows
+from raftnet.report.jsonforms import Object
+
+FINISHED = "finished"       # the value of --state
+_PAGE_COUNT = 10_000        # a long listing is printed in parts of this size
+_EXTRA_COUNT = 10           # matches after the messages of a search
+
+
+class FinishedJobs:
+    """The finished jobs that the arguments of `inspect` select."""
+
+    def __init__(self, client: Client, arguments: argparse.Namespace, output: Output) -> None:
+        self._client = client
+        self._arguments = arguments
+        self._output = output
+        self._query = Query(id=arguments.id or 0, find=arguments.find or "",
+                            group=arguments.group or "")
+
+    def print_listing(self) -> int:
+        """Print the jobs as the result of `--state finished`, and return the exit status."""
+        arguments = self._arguments
+        output = self._output
+        after = None
+        if arguments.after is not None:
+            after = Cursor.parse(arguments.after)
+        json_list = output.json_list()
+        count = 0
+        while True:
+            found = self._search(min(arguments.count - count, _PAGE_COUNT), after)
+            if output.as_json:
+                json_list.add([_match_object(match) for match in found.matches])
+            else:
+                output.lines([*self._lines(found)])
+            count += len(found.matches)
+            after = found.after
+            if after is None or count == arguments.count:
+                break
+
+        if output.as_json:
+            json_list.end()
+        output.read_at(arguments.local, self._client.read_index)
+        if not count:
+            self._say_period(found)
+            return NOTHING_THERE
+        self._advise(after)
+        return DONE
+
+    def print_after_messages(self, print_lines: Callable[[list[str]], None],
+                             explains_absence: bool) -> None:
+        """Print the first jobs, after a search among the messages. An error only causes a warning.
+        With `explains_absence`, say how far back the history goes if nothing matches."""
+        try:
+            found = self._search(min(self._arguments.count, _EXTRA_COUNT), after=None)
+        except RaftnetError as error:
+            self._output.say(f"the history of finished jobs cannot be read: {error}")
+            return
+        if explains_absence and not found.matches:
+            self._say_period(found)
+        self._advise(found.after)
+        print_lines([line.expandtabs() for line in self._lines(found)])
+
+    def _search(self, limit: int, after: Cursor | None) -> Found:
+        arguments = self._arguments
+        found: Found = perform(self._client, lambda _: search(
+            arguments.queue, self._query, limit, after, arguments.local))
+        return found
+
+    def _lines(self, found: Found) -> list[str]:
+        lines = []
+        for record, _ in found.matches:
+            lines += record_lines(record, self._arguments.sent)
+            if self._arguments.id is not None:
+                lines += step_lines(step_rows(record), record.steps_omitted)
+        return lines
+
+    def _say_period(self, found: Found) -> None:
+        period = period_text(found.period, time.time())
+        self._output.say(f"no finished job found; the history of queue {self._arguments.queue!r} "
+                         f"{period}")
+
+    def _advise(self, after: Cursor | None) -> None:
+        """End the output with the command for the next page, if there is one."""
+        if after is not None and self._arguments.id is None:
+            again = command_again(self._arguments, {"--state": FINISHED, "--after": str(after)})
+            self._output.last = f"more finished jobs follow; for the next page, run: {again}"
+
+
+def _match_object(match: Match) -> Object:
+    record = match.record
+    return record_object(record) | {
+        "state": FINISHED,
+        "steps": step_rows(record),
+        "steps_omitted": record.steps_omitted,
+        "cursor": str(match.cursor),
+    }
