@@ -1,6 +1,7 @@
 """ShopCase: real pools of shop.py, and the commands that show them."""
 
 import json
+import os
 import subprocess
 import unittest
 
@@ -67,3 +68,19 @@ class ShopCase(unittest.TestCase):
         self.wait_for(done=3, failed=12, retry=10, waiting=3)
         self.until(lambda: self.export.progress().value and [
             job.task for pool in shop.app.workers() for job in pool.running] == ["export"])
+
+
+class BrowserShopCase(ShopCase):
+    """A ShopCase whose test sets `page` to a tab of a real browser."""
+
+    def shows(self, selector, pattern):
+        self.page.wait(f"/{pattern}/.test(document.querySelector({selector!r})?.innerText)", 120)
+
+    def check_layout(self, name):
+        page = self.page
+        self.assertEqual(page.run("document.querySelectorAll('main img').length"), 0)
+        for width in 390, 1440:
+            page.resize(width, 900)
+            if folder := os.environ.get("RAFTNET_PICTURES"):
+                page.picture(f"{folder}/{name}-{width}.png", whole=True)
+            self.assertLessEqual(page.run("document.documentElement.scrollWidth"), width, name)

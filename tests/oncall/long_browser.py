@@ -3,12 +3,11 @@
 With RAFTNET_PICTURES=FOLDER, it saves a screenshot of each answer at two widths.
 """
 
-import os
 import unittest
 
 from raftnet.client.admin import shards
 from tests.oncall import shop
-from tests.oncall.cases import ShopCase
+from tests.oncall.cases import BrowserShopCase
 from tests.sharding.stores import store_of
 from tests.support import launch
 from tests.web.page.browser import MISSING, PROGRAM, Browser
@@ -18,7 +17,7 @@ IMAGE = "<img src=x onerror=alert(1)>"
 
 
 @unittest.skipIf(PROGRAM is None, MISSING)
-class IncidentsTest(ShopCase):
+class IncidentsTest(BrowserShopCase):
     def test_each_question_has_its_answer(self):
         self.whole = self.enterContext(Whole(1))
         self.use(self.whole.cluster.addresses)
@@ -53,18 +52,6 @@ class IncidentsTest(ShopCase):
         page.go(f"http://{web.address}/#/queues/shop/jobs/{receiving.id}")      # from shard 1
         page.click("text=Send event")
         self.shows(".job", "This job is done")
-
-    def shows(self, selector, pattern):
-        self.page.wait(f"/{pattern}/.test(document.querySelector({selector!r})?.innerText)", 120)
-
-    def check_layout(self, name):
-        page = self.page
-        self.assertEqual(page.run("document.querySelectorAll('main img').length"), 0)
-        for width in 390, 1440:
-            page.resize(width, 900)
-            if folder := os.environ.get("RAFTNET_PICTURES"):
-                page.picture(f"{folder}/{name}-{width}.png", whole=True)
-            self.assertLessEqual(page.run("document.documentElement.scrollWidth"), width, name)
 
     def wrong(self, page):
         self.shows(".sentence", r"^Task invoice in queue shop is failing.\s+. of . att.*KeyError")

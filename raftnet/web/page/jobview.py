@@ -7,6 +7,8 @@ from raftnet.client.calls.jobdetails import Details, details
 from raftnet.client.running import perform
 from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.timelines import excerpt
+from raftnet.errors import RaftnetError
+from raftnet.report.finishedjobs import STATUS_TEXTS, period_text, step_rows
 from raftnet.report.jobtexts import status_text, step_text
 from raftnet.report.jsonforms import Object, printable
 from raftnet.web.api import answers
@@ -14,6 +16,7 @@ from raftnet.web.api.call import Call
 from raftnet.web.api.envelopes import without_envelope
 from raftnet.web.api.parameters import read_id
 from raftnet.web.http.messages import Problem, Response
+from raftnet.web.page.history import find_by_id, record_row
 from raftnet.web.page.messagelist import Clock, message_object, tab_of
 from raftnet.web.page.queues import link_to
 from raftnet.web.page.queueview import dead_queue
@@ -22,11 +25,12 @@ from raftnet.wire.auth import Role
 from raftnet.wire.reservedkeys import JobKeys
 
 _LIMIT_S = 10.0
+_HISTORY_LIMIT_S = 5.0
 _RESULT_SHOWN = 10_000      # characters
 
 
 async def get_job(call: Call) -> Response:
-    """Return a job's message or stored result, its parent and its steps."""
+    """Return a job's message, or its stored result and record, with its parent and its steps."""
     try:
         async with asyncio.timeout(_LIMIT_S):
             return answers.document(
@@ -48,7 +52,7 @@ async def _job(call: Call, id: int) -> Object:
     found: Details = await perform(
         call.client, lambda _: details(JobKeys(call.queue.name, id), message, now))
     grant = call.service.grant
-    return {
+    job: Object = {
         "queue": link(call.queue.name), "stored_in": link(queue.name), "now": now,
         "message": message and message_object(without_envelope(message), Clock(now_ms)),
         "state": found.outcome.state if message is None else
@@ -61,6 +65,39 @@ async def _job(call: Call, id: int) -> Object:
         "steps": [step | {"text": step_text(step, now), "children": [
             child | ({"queue": link(child["queue"])} if "id" in child else {})
             for child in step.get("children", ())]} for step in found.steps]}
+    if message is None:
+        await _add_record(call, id, job)
+    return job
+
+
+async def _add_record(call: Call, id: int, job: Object) -> None:
+    """Add what the history knows about a job that has left its queue."""
+    is_unknown = job["state"] == "unknown"      # it has no stored result
+    try:
+        async with asyncio.timeout(_HISTORY_LIMIT_S):
+            found = await find_by_id(call, id)
+    except TimeoutError:
+        job["missing"].append("the history of finished jobs could not be searched in time")
+        return
+    except RaftnetError as error:
+        job["missing"].append(f"the history of finished jobs cannot be read: {error}")
+        return
+    if not found.matches:
+        if is_unknown:
+            period = period_text(found.period, job["now"])
+            job["missing"].append(f"it has no record either; the queue's history {period}")
+        return
+
+    record = found.matches[0].record
+    if record.outcome == "failed" and job["state"] == "done":
+        return      # the job was redriven, and has no record of its success yet
+    job["record"] = record_row(record)
+    job["steps"] = [step | {"text": step_text(step, job["now"]), "children": []}
+                    for step in step_rows(record)]
+    job["omitted"] = record.steps_omitted
+    if is_unknown:
+        job["state"] = job["record"]["outcome"]
+        job["status"] = STATUS_TEXTS.get(record.outcome, "has ended")
 
 
 ROUTES = (page_route("/page/queues/{queue}/jobs/{id}", get_job),)

@@ -12,6 +12,7 @@ from raftnet.web.http.messages import Response
 from raftnet.web.page import (
     files,
     groups,
+    history,
     jobview,
     keys,
     log,
@@ -112,6 +113,7 @@ ROUTES = (
     page_route("/page/plot", plot_all, _SPAN),
     *queueview.ROUTES,
     *jobview.ROUTES,
+    *history.ROUTES,
     *groups.ROUTES,
     *tasks.ROUTES,
     *workers.ROUTES,

@@ -5,12 +5,13 @@ status is 1 if it finds anything."""
 import json
 import sys
 
+from tests.history.records import append, record
 from tests.web.page.browser import Browser, Page
 from tests.web.page.whole import Whole
 
 _VIEWS = ("", "queues", "queues/jobs", "queues/jobs/running", "queues/jobs/dead", "workers",
           "tasks", "queues/jobs/groups", "queues/jobs/jobs/1", "tasks/orders/order",
-          "queues/orders/jobs/{order}",
+          "queues/orders/jobs/{order}", "queues/orders/jobs/999",
           "schedules", "cluster", "log", "keys/a%2F/a%2Fb")
 
 
@@ -42,6 +43,8 @@ def main() -> int:
         order = client.queue("orders").enqueue(json={"task": "order"})
         client.kv_put(f"orders/steps/{order}", json={"receive paid": {"until": None}})
         client.queue("orders").lease(3_600)[0].nack(delay_s=3_600, reason="it failed")
+        append(client, [record(999, task="order", outcome="failed", reason="no such user")],
+               queue="orders")
         whole.cluster.nodes[0].kill()
         whole.cluster.leader()
         page = browser.open()

@@ -2,8 +2,9 @@
 
 import {get} from "./ask.js";
 
+export const FINISHED = "finished"; // stands for all outcomes in `hasMore` and `more`
 const PAGE_MAX = 100; // messages in one response
-const STATES = ["running", "retrying", "waiting", "dead", "ready", "scheduled", "behind"];
+export const STATES = ["running", "retrying", "waiting", "dead", "ready", "scheduled", "behind"];
 
 function read({path, shard}, route, query = {}, encodedQuery = "") {
   const parameters = new URLSearchParams(query);
@@ -15,8 +16,9 @@ function read({path, shard}, route, query = {}, encodedQuery = "") {
 
 async function byId(run, queue) {
   if (!/^[1-9]\d{0,18}$/.test(run.find)) return;
-  const {state, message, result} = await read(queue, `/jobs/${run.find}`);
-  if (state !== "unknown") run.add({queue, state, id: run.find, text: result, ...message});
+  const {state, message, result, record} = await read(queue, `/jobs/${run.find}`);
+  if (state === "unknown") return;
+  run.add({queue, state, id: run.find, text: result, ...message, ...record});
 }
 
 async function inTabs(run, queue) {
@@ -41,12 +43,30 @@ async function inTab(run, queue, tab, after) {
   if (after !== null) run.offerMore(queue, tab, () => inTab(run, queue, tab, after));
 }
 
-const SOURCES = [byId, inTabs];
+async function inHistory(run, queue, after) {
+  let left = run.limit;
+  do {
+    const query = {find: run.find, task: run.task, limit: Math.min(left, PAGE_MAX)};
+    if (after) query.after = after;
+    const page = await read(queue, "/history", query);
+    for (const record of page.jobs) {
+      // A dead letter has a record too, and a job that was redriven may have several.
+      if (!run.has(queue, record.id)) run.add({...record, queue, state: record.outcome});
+    }
+    after = page.after;
+    left -= page.jobs.length;
+    if (!after) run.periods.set(queue.name, page.period);
+  } while (after && left > 0 && !run.isStopped);
+  if (after) run.offerMore(queue, FINISHED, () => inHistory(run, queue, after));
+}
+
+const SOURCES = [byId, inTabs, inHistory];
 
 // --- One search
 
 export class Run {
   jobs = new Map(); // by queue and id, in the order in which they were found
+  periods = new Map(); // by queue: how far back its history goes, or undefined if it has none
   error = "";
   isStopped = false;
   #offers = [];
@@ -77,6 +97,10 @@ export class Run {
     this.#redraw();
   }
 
+  has(queue, id) {
+    return this.jobs.has(`${queue.path}/${id}`);
+  }
+
   add(job) {
     if (job.state === this.skipped) return;
     const queue = {...job.queue, ...job.origin};
@@ -89,9 +113,9 @@ export class Run {
     this.#offers.push({queue, state, readMore});
   }
 
-  // Returns whether one of these states may have more jobs. The default is any state.
+  // Returns whether one of these states may have more jobs.
   hasMore(states) {
-    return this.#offers.some(offer => !states || states.includes(offer.state));
+    return this.#offers.some(offer => states.includes(offer.state));
   }
 
   async more(states) {

@@ -1,4 +1,4 @@
-// The view of one job: its state or result, its parent, and the timeline of its workflow.
+// The view of one job: its state, result or record, its parent, and the timeline of its workflow.
 
 import {h} from "./dom.js";
 import {ACTIONS, actionsFor, actOnOne} from "./actions.js";
@@ -6,6 +6,7 @@ import {feed} from "./ask.js";
 import {eventForms} from "./event.js";
 import {expand, row} from "./message.js";
 import {address, missing, table} from "./parts.js";
+import {recordFacts} from "./record.js";
 import {count, moment as time, name, precise, readable, visible} from "./text.js";
 
 const REST = 10; // the pause after a request, as a multiple of its duration
@@ -24,7 +25,8 @@ const child = each =>
     each.reason && [": ", h("bdi", {}, visible(each.reason))],
   );
 
-function timeline({steps, now}) {
+// A step that has not ended lasts until `now`.
+function timeline(steps, now) {
   const took = ({started, seconds}) => seconds ?? (started && Math.max(0, now - started));
   const timed = steps.filter(each => each.started);
   const first = Math.min(...timed.map(each => each.started));
@@ -96,6 +98,12 @@ export function open([path, , id], redraw) {
   const value = (title, text) =>
     text ? h("p", {}, `${title}: `, h("code", {class: "text", dir: "auto"}, visible(text))) : null;
 
+  function result(job) {
+    if (job.state === "done") return value("Result", job.result);
+    if (job.record?.reason) return null; // the record shows it
+    return value("Reason", job.result);
+  }
+
   const content = (job, canAct) =>
     h(
       "div",
@@ -104,23 +112,27 @@ export function open([path, , id], redraw) {
       job.parent && h("p", {class: "parent"}, "Parent: ", link(job.parent)),
       value("Celery task id", job.message?.task_id),
       value("Progress", job.progress),
-      job.message
-        ? message(job, canAct)
-        : value(job.state === "done" ? "Result" : "Reason", job.result),
+      job.message ? message(job, canAct) : result(job),
+      job.record && recordFacts(job.record),
       missing(job),
       events(job, canAct),
       job.steps.length > 0 && [
         h("h2", {}, "Steps"),
         job.omitted > 0 &&
           h("p", {class: "about"}, `Not shown: ${count(job.omitted, "earlier step")}.`),
-        timeline(job),
+        timeline(job.steps, job.record?.ended ?? job.now),
       ],
     );
 
   return {
     title: `Job ${id}`,
     back: `#/queues/${path}`,
-    look: () => data.isBusy() || performance.now() < restUntil || load(),
+    look() {
+      // A finished job does not change, but a failed one may have been redriven.
+      const record = data.data?.record;
+      if (record && record.outcome !== "failed") return;
+      if (!data.isBusy() && performance.now() >= restUntil) load();
+    },
     end: data.end,
     draw: (_, canAct) => [
       h(

@@ -1,8 +1,8 @@
 // The view of one task: its jobs in one queue, grouped by state.
 
 import {h} from "./dom.js";
-import {Run} from "./finder.js";
-import {jobList} from "./search.js";
+import {FINISHED, Run} from "./finder.js";
+import {historyNotes, jobList} from "./search.js";
 import {clock, name, readable, visible} from "./text.js";
 
 const EACH = 10; // jobs in each state at first
@@ -11,6 +11,7 @@ const GROUPS = [
   {title: "Running", states: ["running"]},
   {title: "Failed", states: ["retrying", "dead"]},
   {title: "Waiting", states: ["waiting", "ready", "scheduled", "behind"]},
+  {title: "Finished", states: [FINISHED, "done", "failed", "cancelled", "skipped"]},
 ];
 
 export function open([path, encodedTask], redraw) {
@@ -44,6 +45,7 @@ export function open([path, encodedTask], redraw) {
       h("h2", {}, title),
       jobList(jobs),
       isEmpty && h("p", {class: "about"}, "None."),
+      isEmpty && states.includes(FINISHED) && historyNotes(run),
       hasMore && h("button", {onclick: () => showMore(states)}, label),
     );
   }

@@ -5,7 +5,17 @@ import {ACTIONS, actOnOne} from "./actions.js";
 import {command, feed, get} from "./ask.js";
 import {address, missing, table, taskAddress} from "./parts.js";
 import {search} from "./search.js";
-import {duration, encode, figure, isUnnameable, name, number, precise, visible} from "./text.js";
+import {
+  count,
+  duration,
+  encode,
+  figure,
+  isUnnameable,
+  name,
+  number,
+  precise,
+  visible,
+} from "./text.js";
 
 const SHOWN = 200;
 const SHARED_ROWS = ["(unknown)", "(function)"]; // no message has such a task
@@ -36,6 +46,7 @@ const taskRow = each => ({
       taskLink(each),
       each.failing && [" ", h("span", {class: "paused failing"}, "failing")],
       each.reason && h("p", {class: "about error", dir: "auto"}, visible(each.reason)),
+      each.retry > 0 && h("p", {class: "about"}, `${count(each.retry, "attempt")} raised Retry`),
     ],
     h("a", {href: address(each.queue, each.failing ? "retrying" : "ready")}, name(each.queue.name)),
     ...COLUMNS.slice(2).map(([field, , show]) => show(each[field])),

@@ -1,0 +1,61 @@
+"""The data and route for a queue's finished jobs."""
+
+import time
+
+from raftnet.client.calls.historysearch import Cursor, Found, Query, search
+from raftnet.client.running import perform
+from raftnet.client.values.history import Record
+from raftnet.report.finishedjobs import as_bytes, period_text, record_object
+from raftnet.report.jsonforms import Object
+from raftnet.report.storedcalls import stored_call
+from raftnet.web.api import answers
+from raftnet.web.api.call import Call
+from raftnet.web.api.parameters import short
+from raftnet.web.api.routes import Parameter
+from raftnet.web.http.messages import Response
+from raftnet.web.page.routing import number_up_to, page_route
+
+_LIMIT_MAX = 100
+_REQUESTS_MAX = 50          # to the nodes, for one HTTP request
+
+
+async def list_finished(call: Call) -> Response:
+    """Return matching records, the newest first. The dashboard continues with `after`."""
+    given = call.given
+    query = Query(find=given.get("find", b"").decode("utf-8", "surrogateescape"),
+                  task=given.get("task", ""))
+    limit = given.get("limit") or _LIMIT_MAX
+    found: Found = await perform(call.client, lambda _: search(
+        call.queue.name, query, limit, given.get("after"), requests_max=_REQUESTS_MAX))
+    document: Object = {"jobs": [record_row(match.record) for match in found.matches]}
+    if found.after is not None:
+        document["after"] = str(found.after)
+    elif found.period is not None:
+        document["period"] = period_text(found.period, time.time())
+    return answers.document(document)
+
+
+async def find_by_id(call: Call, job_id: int) -> Found:
+    """Return the newest record of a job, or else how far back the history goes."""
+    found: Found = await perform(
+        call.client, lambda _: search(call.queue.name, Query(id=job_id), limit=1))
+    return found
+
+
+def record_row(record: Record) -> Object:
+    """Return a record without its steps. `call` is the task with its arguments, or the message."""
+    row = record_object(record)
+    stored = stored_call(as_bytes(record.message))
+    if stored.task:
+        row["call"] = f"{row['task'] or stored.task}({stored.arguments})"
+    else:
+        row["call"] = stored.arguments
+    return row
+
+
+ROUTES = (page_route(
+    "/page/queues/{queue}/history", list_finished,
+    Parameter("find", short, "only jobs whose message, task or reason contains this text"),
+    Parameter("task", str, "only jobs of this task"),
+    Parameter("limit", number_up_to(_LIMIT_MAX), "maximum number of jobs"),
+    Parameter("after", Cursor.parse, "the `after` value of the previous response")),)
