@@ -136,8 +136,12 @@ class InspectTest(MessagesCase):
         self.assertEqual([(each["id"], each["state"], each["queue"]) for each in found], [
             (1, "leased", "default"), (3, "dead", "default.dead"), (5, "behind", "default")])
         self.assertEqual(found[1]["history"][0]["text"], "KeyError: 'iban'")
+        status, out, err = self.typed("inspect --id 99")
+        about_messages, about_history = err.splitlines()
+        self.assertEqual((status, out), (3, ""))
+        self.assertIn("no message 99 in queue 'default' or 'default.dead'", about_messages)
+        self.assertIn("the history of queue 'default' is off or empty", about_history)
         for line, out, text in (
-                ("--id 99", "", "no message 99 in queue 'default' or 'default.dead'"),
                 ("--id 99 --json", "[]\n", "no message 99"),
                 ("--id 3 --state ready", "", "no ready message 3 in queue 'default' matches"),
                 ("-q default.dead --state dead", "", "has no dead-letter queue")):

@@ -232,7 +232,9 @@ class TabsTest(unittest.TestCase):
         page.sees("Searched at ")
         queue.enqueue("hay")
         page.sees("Ready 120,002")
-        self.assertEqual(sum("find=needle" in each for each in page.requests), 3)
+        searches = [each for each in page.requests if "find=needle" in each]
+        self.assertEqual(sum("/history?" in each for each in searches), 1)
+        self.assertEqual(sum("/history?" not in each for each in searches), 3)
 
     def test_the_delayed_count_leads_to_retries_if_nothing_is_scheduled(self):
         queue = self.client.queue("backing-off")
