@@ -170,7 +170,7 @@ class Failed(NamedTuple):
 
 
 class Summary(NamedTuple):
-    """What the history needs to know about a workflow, or about a job whose task was not called.
+    """The details for a job's record: a workflow's steps, or that the task was not called.
 
     It precedes the report of the job's end.
     """

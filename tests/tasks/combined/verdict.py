@@ -11,7 +11,8 @@ from tests.tasks.generated import verdict as generated
 
 _KEY = re.compile(r"shop(?:/parts|/\d+[ab])?/(?P<kind>[^/]+)/(?P<id>[^/]+).*")
 # These keys are about the disturbances themselves, and expire.
-_IGNORED_KINDS = {"raftnet.pools", "raftnet.history", "tracebacks", "awaited", "unstarted", "stopped"}
+_IGNORED_KINDS = {"raftnet.pools", "raftnet.history", "tracebacks", "awaited", "unstarted",
+                  "stopped"}
 _SERIES = {series.name: (round, series) for round in ROUNDS for series in round.series}
 
 
