@@ -47,6 +47,7 @@ from raftnet.web.auth.tokendispatcher import TokenDispatcher
 from raftnet.web.http.limits import Limits
 from raftnet.web.http.messages import Request, Work
 from raftnet.web.http.server import HttpServer
+from raftnet.web.page.othershards import OtherShards
 from raftnet.web.page.rings import default_folder, default_path
 from raftnet.web.page.routes import ROUTES as PAGE_ROUTES
 from raftnet.web.page.stream import Stream
@@ -150,7 +151,8 @@ async def _serve(endpoint: Endpoint, arguments: argparse.Namespace,
             return 1
         # Before the next `await`, because a token's Service keeps the page that it finds.
         plots = arguments.plots or default_path(client.servers, port)
-        service.page = Stream(service.observer, plots, arguments.read_only, has_tokens)
+        service.page = Stream(service.observer, plots, arguments.read_only, has_tokens,
+                              OtherShards(service.store, service.report_of))
         replaced = service.page.replaced
         replaced.add_done_callback(lambda _: stopped.set())
         if host == _HOST:       # localhost may be both, and some clients try only the first one

@@ -10,6 +10,7 @@ from raftnet.web.api.delivery import Acks
 from raftnet.web.http.limits import Limits
 from raftnet.web.idempotency import Idempotency
 from raftnet.web.metrics.scraper import Scraper
+from raftnet.web.observer.clusterreport import ClusterReport
 from raftnet.web.observer.knownstore import KnownStore
 from raftnet.web.observer.observer import Observer
 from raftnet.web.page.stream import Stream
@@ -55,6 +56,12 @@ class Service:
         if not grant.prefix:
             service.observer, service.scraper, service.page = self.observer, self.scraper, self.page
         return service
+
+    async def report_of(self, shard: int) -> ClusterReport:
+        """Return a recent report about a shard. Raises Problem."""
+        service = await self.shards.get(shard) or self
+        assert service.page is not None
+        return await service.page.newest()
 
     async def _of_shard(self, client: AsyncClient, number: int, stack: AsyncExitStack) -> "Service":
         """Return the service of one shard. The plots of other shards are kept in memory only."""

@@ -5,6 +5,7 @@ stream.py     one moment after the other, to all who look
 moment.py     what a look at the cluster shows, as the page draws it
 sentences.py  what is wrong in a short sentence, and what to do
 headlines.py  the order and colour of those sentences
+othershards.py    the problems of a store's other shards, among those sentences
 events.py     elections, outages and changes of members, as they are seen
 rings.py      figures of the last hours, in a file of fixed size
 queues.py, queueview.py, workers.py, log.py, keys.py    the data for each view

@@ -21,6 +21,7 @@ from raftnet.web.observer.clusterreport import ClusterReport
 from raftnet.web.observer.observer import Observer
 from raftnet.web.page.events import Events
 from raftnet.web.page.moment import moment_object, shard_of
+from raftnet.web.page.othershards import OtherShards, with_other_shards
 from raftnet.web.page.rings import ALL, STEPS, Point, Rings
 from raftnet.wire.statistics import DEAD_READY
 
@@ -35,8 +36,9 @@ class Stream:
     last hours of the plots; with None they are kept in memory only."""
 
     def __init__(self, observer: Observer, plots: str | None, is_read_only: bool,
-                 has_tokens: bool = False) -> None:
+                 has_tokens: bool = False, other_shards: OtherShards | None = None) -> None:
         self._login = {"login": True} if has_tokens else {}
+        self._other_shards = other_shards
         self.observer = observer
         self.is_read_only = is_read_only
         self.rings = _open_rings(plots)
@@ -56,7 +58,7 @@ class Stream:
 
     def of_shard(self, observer: Observer) -> "Stream":
         """Return a stream with the same settings for another shard."""
-        return Stream(observer, None, self.is_read_only, bool(self._login))
+        return Stream(observer, None, self.is_read_only, bool(self._login), self._other_shards)
 
     async def __aenter__(self) -> Self:
         self._task = asyncio.create_task(self._run())
@@ -74,7 +76,7 @@ class Stream:
             self._wanted.clear()
             try:
                 self.report = report = await self.observer.look()
-                self._take(report)
+                await self._take(report)
                 failed = False
             except Exception:       # noqa: BLE001  # logged once; the next poll may succeed
                 if not failed:
@@ -92,12 +94,16 @@ class Stream:
             self._led_at = now
         return _HASTE_S if 0 < now - self._led_at < _CHOOSING_S else PAUSE_S
 
-    def _take(self, report: ClusterReport) -> None:
+    async def _take(self, report: ClusterReport) -> None:
         self._check_cluster(report)
         self.events.look(report)
         self._record(report)
         if self._watchers:
-            self._publish(moment_object(report, self.events, self.is_read_only) | self._login)
+            moment = moment_object(report, self.events, self.is_read_only)
+            if self._other_shards and "shard" in moment:
+                problems = await self._other_shards.problems(moment["shard"])
+                moment["findings"] = with_other_shards(moment["findings"], problems)
+            self._publish(moment | self._login)
 
     def _check_cluster(self, report: ClusterReport) -> None:
         """Set `replaced` to the reason to exit if another cluster has a leader, and no node of the

@@ -24,33 +24,21 @@ const row = (shard, shown) =>
     h("td", {}, shard.addresses.join(", ")),
   );
 
-// The headline covers only the shard that is shown.
-function failing(tasks, shown) {
-  const numbers = new Set(tasks.filter(each => each.failing).map(each => each.queue.shard));
-  numbers.delete(shown);
-  const text = `Tasks are failing on shard ${[...numbers].join(" and ")}.`;
-  return numbers.size > 0 && h("p", {class: "sentence soon"}, h("a", {href: "#/tasks"}, text));
-}
-
 // Asks for nothing unless the cluster is a shard.
 export function shardTable(redraw) {
-  let shards = null,
-    tasks = null;
+  let shards = null;
   return {
     look(moment) {
       if (moment.shard && shards) shards.again();
       else if (moment.shard) shards = feed("shards", redraw);
-      if (moment.shard) tasks ??= feed("page/tasks?find=", redraw);
-      if (tasks && !tasks.isBusy()) tasks.again();
     },
-    end: () => [shards, tasks].forEach(part => part?.end()),
+    end: () => shards?.end(),
     draw: moment =>
       shards?.data &&
       h(
         "section",
         {class: "shards wide", "aria-label": "Shards"},
         h("h2", {}, "Shards"),
-        failing(tasks.data?.tasks ?? [], moment.shard),
         h(
           "table",
           {class: "plain"},

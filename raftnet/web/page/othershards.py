@@ -1,0 +1,64 @@
+"""The problems of a store's other shards, so that a shard's headline is green only if all are well.
+
+Each shard has its own dashboard. Another shard's problem is one line that links to it.
+"""
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Awaitable, Callable
+
+from raftnet.report.jsonforms import Object
+from raftnet.report.kinds import NOW, SOON, WELL
+from raftnet.web.observer.clusterreport import ClusterReport
+from raftnet.web.observer.knownstore import KnownStore
+from raftnet.web.observer.sharedread import SharedRead
+from raftnet.web.page.headlines import finding_objects
+
+_WAIT_S = 0.5               # then a poll uses the shard's earlier headline
+_PAUSE_S_MAX = 5.0          # after a slow poll of a shard
+_URGENCY = {WELL: 0, SOON: 1, NOW: 2}
+
+
+class OtherShards:
+    """The headlines of all shards, which their dashboards share. `report_of` polls one shard."""
+
+    def __init__(self, store: KnownStore,
+                 report_of: Callable[[int], Awaitable[ClusterReport]]) -> None:
+        self._store = store
+        self._report_of = report_of
+        self._headlines: dict[int, SharedRead[Object]] = defaultdict(
+            lambda: SharedRead(rest_max_s=_PAUSE_S_MAX))
+
+    async def problems(self, shown: int) -> list[Object]:
+        """Return a finding for each shard, except the shown one, whose headline is not green."""
+        if self._store.map is None:
+            return []
+        numbers = [number for number in self._store.map.in_use() if number != shown]
+        findings = await asyncio.gather(*map(self._finding, numbers))
+        return [finding for finding in findings if finding["level"] != WELL]
+
+    async def _finding(self, number: int) -> Object:
+        headline = await self._headlines[number].get(lambda: self._headline(number), _WAIT_S)
+        if isinstance(headline, str):
+            headline = {"level": SOON, "headline": "It has not answered yet."}
+        return {"kind": "other_shard", "level": headline["level"], "link": f"?shard={number}#/",
+                "headline": f"Shard {number} needs attention.",
+                "steps": [(headline["headline"], None)]}
+
+    async def _headline(self, number: int) -> Object:
+        return finding_objects(await self._report_of(number))[0]
+
+
+def with_other_shards(own: list[Object], problems: list[Object]) -> list[Object]:
+    """Return a shard's findings with the problems of the others. One of those problems becomes the
+    headline only if it is more urgent than the shard's own."""
+    if not problems:
+        return own
+    findings = [*own, *sorted(problems, key=_urgency, reverse=True)]
+    headline = max([own[0], *problems], key=_urgency)       # the first of the most urgent
+    rest = [each for each in findings if each is not headline and each["kind"] != "all_well"]
+    return [headline, *rest]
+
+
+def _urgency(finding: Object) -> int:
+    return _URGENCY[finding["level"]]
