@@ -1,6 +1,9 @@
 """Nodes and a web process of the newest release keep working after their checkout is replaced by
 this one, and are then restarted one by one. They import modules and start child processes by name,
-so this test fails if one of those has moved. long_pools.py does the same for a worker pool."""
+so this test fails if one of those has moved. long_pools.py does the same for a worker pool.
+
+0.2.0 is tested too, because it has an older state version: its shard must not get a move from a
+shard that is already upgraded."""
 
 import tempfile
 import unittest
@@ -22,12 +25,13 @@ PAGES = ("/", "/status", "/metrics", "/openapi.json", "/queues", "/shards", "/sc
          "/page/events")
 
 
+@programs.for_each([programs.VERSION_0_2_0, programs.RELEASES[-1]])
 class ReplacedCheckoutTest(unittest.TestCase):
     """Two secured shards of two nodes."""
 
     def setUp(self):
         self.root = self.enterContext(tempfile.TemporaryDirectory(prefix="raftnet-"))
-        programs.unpack(programs.RELEASES[-1], self.root)
+        programs.unpack(self.release, self.root)
         self.enterContext(forks.none())
         self.enterContext(programs.nodes_of(self.root))
         self.clusters = self.enterContext(clusters_of(2, 2, (), secret=secret_file()))
@@ -64,7 +68,7 @@ class ReplacedCheckoutTest(unittest.TestCase):
             wait_until(lambda each=cluster: each.leader(WAIT_S).status().state_version
                        == STATE_VERSION, WAIT_S, "the shard raises its state version")
         (owner,) = shards.where(self.client, [b"orders"])
-        if owner == 1 == len(upgraded) and programs.RELEASES[-1].state_version < STATE_VERSION:
+        if owner == 1 == len(upgraded) and self.release.state_version < STATE_VERSION:
             self.assertRaisesRegex(RefusedError, "finish the upgrade", shards.move, self.client,
                                    [b"orders"], 2)
         else:

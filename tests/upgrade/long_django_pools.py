@@ -1,7 +1,8 @@
-"""A running pool of the newest release survives the upgrade of its checkout, in a Django project.
+"""A running pool of a release survives the upgrade of its checkout, in a Django project.
 
 An old worker imports some of raftnet.tasks.integrations only when a job needs them. After the
 upgrade it gets today's files, which must work with the old modules that it has already loaded.
+The releases are the newest one, and 0.2.0, whose modules had other names (tasks/formerlayout.py).
 Needs Django, and django-tasks before Django 6.
 
     python3 -m unittest tests.upgrade.long_django_pools
@@ -17,6 +18,7 @@ import tempfile
 import unittest
 from pathlib import Path
 
+from raftnet import VERSION
 from raftnet.client import Client
 from tests.upgrade import programs
 from tools.processes import LocalCluster, wait_until
@@ -61,6 +63,7 @@ import os, sys
 from asgiref.sync import sync_to_async
 from django.db import connection, transaction
 from jobs import app, task
+from raftnet import VERSION
 from raftnet.tasks import sleep, step
 
 def insert(text):
@@ -112,6 +115,7 @@ def describe_worker():
         classes.add(waiting[-1])
         waiting += waiting.pop().__subclasses__()
     return {"pid": os.getpid(),
+            "version": VERSION,
             "classes named Leaving": sum(kind.__name__ == "Leaving" for kind in classes),
             "has new modules": "raftnet.tasks.workflows.children" in sys.modules}
 """
@@ -127,13 +131,14 @@ def greet():
 """
 
 
+@programs.for_each([programs.VERSION_0_2_0, programs.RELEASES[-1]])
 class UpgradedFolderTest(unittest.TestCase):
     """A node of today, and a Django project whose pool runs from a checkout of the release."""
 
     def setUp(self):
         self.folder = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="raftnet-")))
         self.checkout = self.folder / "checkout"
-        programs.unpack(programs.RELEASES[-1], self.checkout)
+        programs.unpack(self.release, self.checkout)
         self.cluster = self.enterContext(LocalCluster(1, status_s=LIMIT_S)).start()
         self.client = self.enterContext(Client(self.cluster.addresses, LIMIT_S))
         self.queue = self.client.queue("shop")
@@ -157,14 +162,17 @@ class UpgradedFolderTest(unittest.TestCase):
         programs.put_todays(self.checkout)
 
         self.check_jobs(old_pid)
-        self.assertEqual(self.result_of("describe_worker"),
-                         {"pid": old_pid, "classes named Leaving": 1, "has new modules": False})
+        old_worker = self.result_of("describe_worker")
+        self.assertNotEqual(old_worker.pop("version"), VERSION)
+        self.assertEqual(old_worker, {"pid": old_pid, "classes named Leaving": 1,
+                                      "has new modules": self.release != programs.VERSION_0_2_0})
 
         os.kill(old_pid, signal.SIGKILL)
         new_pid = self.next_worker()
         self.check_jobs(new_pid)
         self.assertEqual(self.result_of("describe_worker"),
-                         {"pid": new_pid, "classes named Leaving": 1, "has new modules": True})
+                         {"pid": new_pid, "version": VERSION, "classes named Leaving": 1,
+                          "has new modules": True})
 
         pool.terminate()
         self.assertEqual(pool.wait(LIMIT_S), 0, self.log())

@@ -44,9 +44,11 @@ RELEASES = (
             "raftnet.machine.snapshot.state", "Quick start"),
     Release("b5e1337", 5, "stored-b5e1337.zip", "raftnet.cli.commandline",
             "raftnet.machine.snapshot.state", "Quick start"),
+    Release("9d3394ca", 6, "stored-9d3394ca.zip", "raftnet.cli.commandline",
+            "raftnet.machine.snapshot.state", "Quick start"),
 )
 VERSION_3, VERSION_4, VERSION_5 = RELEASES[1:4]     # the first release with each state version
-VERSION_0_2_0 = RELEASES[4]
+VERSION_0_2_0, VERSION_0_3_0 = RELEASES[4:6]
 # The releases whose programs run beside today's: the oldest and the newest one, or those in between
 # for `.ci/measure releases`. The first of them is older than state version 4 either way.
 MIXED = (RELEASES[1:-1] if os.environ.get("RAFTNET_TESTS_RELEASES") == "between"
