@@ -13,6 +13,9 @@ BUILD=build==1.6.1
 BOTO3=(boto3==1.45.8 botocore==1.45.8)
 DATABASE_LIBRARIES=(psycopg==3.3.11 psycopg-binary==3.3.11 psycopg2-binary==2.9.13
                     psycopg-pool==3.3.4 sqlalchemy==2.1.10)
+UVICORN=uvicorn==0.58.0
+GUNICORN=gunicorn==27.0.1
+UWSGI=pyuwsgi==2.0.31   # uWSGI as a wheel, which needs no compiler
 slots=1
 started=0
 idle_pids=()            # indexed by the number of the check
@@ -181,7 +184,7 @@ unpack_debian() {
 # does not. conda-forge's build will not do: it lacks os.RWF_DSYNC, so nodes would sync differently.
 prefer_system_python() {
     if [[ $(/usr/bin/python3 -V 2>/dev/null) == "Python 3.11."* ]]; then
-        mkdir "$work/bin" && ln -s /usr/bin/python3 "$work/bin"
+        mkdir -p "$work/bin" && ln -sf /usr/bin/python3 "$work/bin"
         PATH=$work/bin:$PATH
     fi
     echo "== $(python3 -VV)"
