@@ -1,4 +1,4 @@
-"""The programs of the manual's pages about tasks, with FastAPI, pytest and more.
+"""The programs of the manual's pages about tasks, with FastAPI in uvicorn, pytest and more.
 
     python -m unittest tests.tasks.long_manual
 """
@@ -15,28 +15,26 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from tests.documents import blocks
 from tests.documents.terminal import Terminal
 from tests.systems.long_frameworks import LIMIT_S, WORK, ProjectCase
-from tools.processes import HOST, wait_until
+from tools.processes import HOST, free_ports, port_is_taken, wait_until
 
 BLOCKS = [block for name in ("tasks", "workflows", "stopping", "hooks", "migrating")
           for block in blocks.read(f"raftnet/docs/{name}.md")]
 FILES = {name[1]: block.text for block in BLOCKS if (name := re.match(r"# (\w+\.py)", block.text))}
 ORDER = """
-import pathlib, shop
-from fastapi.testclient import TestClient
+import httpx, pathlib, shop, sys
 from PIL import Image
 Image.new("RGB", (400, 800)).save("cat.png")
 print(repr(shop.thumbnail.enqueue(pathlib.Path("cat.png")).result(100)))
-with TestClient(shop.api) as web:
-    id = web.post("/orders?to=ada@example.com", json=[1, 2, 3]).json()
+with httpx.Client(base_url=sys.argv[1], timeout=100) as web:
+    id = web.post("/orders?to=ada@example.com", json=[1, 2, 3]).raise_for_status().json()
     shop.checkout.job(id).result(100)
     print(web.get(f"/orders/{id}").json())
 print(shop.report.enqueue().result(100))
 """
 EXPORT = """
-import exports, re
-from fastapi.testclient import TestClient
+import exports, httpx, re, sys
 from tools.processes import wait_until
-with TestClient(exports.api) as web:
+with httpx.Client(base_url=sys.argv[1], timeout=100, follow_redirects=True) as web:
     def shows(url, pattern):
         wait_until(lambda: re.search(pattern, web.get(url).text, re.S), 60, pattern)
     shows(web.post("/exports?rows=2").url, "value=1.0.*done")
@@ -44,6 +42,12 @@ with TestClient(exports.api) as web:
     web.post(url)
     shows(url, "failed")
     exports.export.job(url.path.split("/")[-1]).result()
+"""
+PAYMENT = """
+import httpx, payments, sys
+job = payments.order.enqueue("owl")
+print(httpx.post(f"{sys.argv[1]}/paid/{job.id}", json={"address": "Oslo"}, timeout=100).text)
+print(job.result(100))
 """
 TRACED = """
 from opentelemetry import trace
@@ -119,6 +123,18 @@ class ManualTest(ProjectCase):
         self.addCleanup(pool.terminate)
         return pool
 
+    def start_uvicorn(self, api):
+        """Serve an application on uvloop, as `fastapi[standard]` does, and return its URL."""
+        (port,) = free_ports(1)
+        server = self.enterContext(subprocess.Popen(
+            [sys.executable, "-m", "uvicorn", api, "--loop", "uvloop", "--host", HOST,
+             "--port", str(port), "--log-level", "warning"], cwd=self.folder, env=self.variables))
+        self.addCleanup(server.kill)
+        wait_until(lambda: port_is_taken(f"{HOST}:{port}") or server.poll() is not None, LIMIT_S,
+                   "uvicorn listens")
+        self.assertIsNone(server.returncode, "uvicorn has exited")
+        return f"http://{HOST}:{port}"
+
     def test_the_shop_has_at_most_60_lines_with_its_tests(self):
         lines = (FILES["shop.py"] + FILES["test_shop.py"]).splitlines()
         self.assertLessEqual(len([line for line in lines if line.strip()]), 60)
@@ -133,7 +149,7 @@ class ManualTest(ProjectCase):
         pool = self.start_pool("shop:app", self.folder, self.variables | {
             "SMTP_HOST": self.serve(mail),
             "SUPPLIER": f"http://{self.serve(ThreadingHTTPServer((HOST, 0), Supplier))}"})
-        self.assertEqual(self.python("-c", ORDER).stdout,
+        self.assertEqual(self.python("-c", ORDER, self.start_uvicorn("shop:api")).stdout,
                          "PosixPath('cat-small.png')\n6.30\nNone\n")
         wait_until(lambda: not self.unfinished(self.client.queue("shop")), LIMIT_S, "all is done")
         self.assertRegex("|".join(mail.mails), r"^\|Subject: Order [-0-9a-f]{36}\s+Total: 6.30\s+$")
@@ -149,7 +165,13 @@ class ManualTest(ProjectCase):
     def test_the_export_shows_its_progress_and_is_cancelled(self):
         self.assertLessEqual(len(FILES["exports.py"].splitlines()), 25)
         self.start_pool("exports:app", self.folder, self.variables)
-        self.assertIn("failed: 'cancelled'", self.python("-c", EXPORT, status=1).stderr)
+        url = self.start_uvicorn("exports:api")
+        self.assertIn("failed: 'cancelled'", self.python("-c", EXPORT, url, status=1).stderr)
+
+    def test_the_webhook_reports_a_payment(self):
+        self.start_pool("payments:app", self.folder, self.variables)
+        url = self.start_uvicorn("payments:api")
+        self.assertEqual(self.python("-c", PAYMENT, url).stdout, "true\nshipped\n")
 
     def test_the_other_examples(self):
         terminal = self.enterContext(Terminal())
