@@ -18,6 +18,7 @@ from raftnet.celery import failures
 from raftnet.celery.cluster import Cluster
 from raftnet.client import RaftnetError, RefusedError
 from raftnet.client.calls.retrying import may_heal
+from raftnet.client.core.process import halt_if_forked, this_process
 from raftnet.wire.reservedkeys import CELERY_BINDING
 
 _LIFETIME_IN_LEASES = 4     # a temporary binding is renewed once per lease time
@@ -101,7 +102,9 @@ class Bindings:
 
     def _renew_until_closed(self) -> None:
         pause_s = self._cluster.lease_s
+        process = this_process()
         while not self._closed.wait(pause_s):
+            halt_if_forked(process)
             pause_s = self._cluster.lease_s
             try:
                 with self._lock:

@@ -1,7 +1,6 @@
 """kombu's channel: the AMQP methods that Celery calls to declare, publish, consume and settle."""
 
 import functools
-import os
 import uuid
 from collections.abc import Callable
 from typing import Any, NamedTuple
@@ -20,6 +19,7 @@ from raftnet.celery.keeper import Ending, LeaseKeeper
 from raftnet.celery.prefetch import Prefetch
 from raftnet.celery.routing import Router
 from raftnet.client import LeasedMessage
+from raftnet.client.core.process import this_process
 
 
 class _Unsettled(NamedTuple):
@@ -40,7 +40,7 @@ class Channel(virtual.Channel):
         self._cluster: Cluster = connection.cluster
         self._router: Router = connection.router
         self._inbox: Inbox = connection.inbox
-        self._pid = os.getpid()
+        self._process = this_process()
         self._prefetch = Prefetch()
         # By raftnet's name for the queue. A keeper lasts while it has a consumer or messages.
         self._keepers: WeakValueDictionary[str, LeaseKeeper] = WeakValueDictionary()
@@ -145,7 +145,7 @@ class Channel(virtual.Channel):
 
     def basic_cancel(self, consumer_tag: str) -> None:
         consumer = self._active.pop(consumer_tag, None)
-        if consumer is None or self._pid != os.getpid():
+        if consumer is None or self._process != this_process():
             return
         self._cancelled = [other for other in self._cancelled if other.thread.is_alive()]
         self._cancelled.append(consumer)
@@ -216,7 +216,8 @@ class Channel(virtual.Channel):
 
     def close(self) -> None:
         """Send the last acknowledgements, and return all other messages to their queues."""
-        if not self.closed and self._pid == os.getpid():    # a fork's leases belong to its parent
+        # In a forked child, the leases belong to the parent.
+        if not self.closed and self._process == this_process():
             for consumer_tag in list(self._active):
                 self.basic_cancel(consumer_tag)
             for consumer in self._cancelled:

@@ -14,6 +14,7 @@ from raftnet.celery.prefetch import Prefetch
 from raftnet.client import LeasedMessage, RaftnetError
 from raftnet.client.blocking.stopping import Stop
 from raftnet.client.calls.retrying import may_heal
+from raftnet.client.core.process import halt_if_forked, this_process
 from raftnet.client.running import lease_until_stopped
 
 
@@ -27,6 +28,7 @@ class Fetcher:
         self._prefetch = prefetch
         self._keeper = keeper
         self._stop = Stop()
+        self._process = this_process()
         self._has_backlog = False       # the last lease may have left ready messages behind
 
     def stop(self) -> None:
@@ -38,6 +40,7 @@ class Fetcher:
         """Yield messages that the keeper holds, and that occupy a slot each. Outlasts outages."""
         with failures.explained(f"receive from the queue {self._queue.name!r}"):
             while not self._stop.asked:
+                halt_if_forked(self._process)
                 try:
                     if self._has_backlog:
                         yield self._lease_in_turn()

@@ -13,6 +13,7 @@ from raftnet.celery import failures
 from raftnet.celery.cluster import Cluster
 from raftnet.client import LeasedMessage, Outcome, RaftnetError
 from raftnet.client.calls.retrying import may_heal
+from raftnet.client.core.process import halt_if_forked, this_process
 
 _RENEWALS_PER_LEASE = 3
 _RECEIPTS_PER_REQUEST = 1000
@@ -41,6 +42,7 @@ class LeaseKeeper:
         self._unsent: dict[Ending, list[LeasedMessage]] = {}
         self._thread: threading.Thread | None = None    # ends when it has nothing left to do
         self._is_closed = False
+        self._process = this_process()
 
     def hold(self, message: LeasedMessage) -> None:
         """Renew a message's lease until `end` is called."""
@@ -105,6 +107,7 @@ class LeaseKeeper:
     def _work(self) -> None:
         renewal_due = self._next_renewal()
         while self._wait_for_work(renewal_due):
+            halt_if_forked(self._process)
             try:
                 self._send_endings()
                 if time.monotonic() >= renewal_due:

@@ -1,6 +1,5 @@
 """kombu's transport: one connection to a cluster, and its place in Celery's event loop."""
 
-import os
 from typing import Any, Self
 
 from kombu.transport import virtual
@@ -17,6 +16,7 @@ from raftnet.celery.cluster import (
 )
 from raftnet.celery.inbox import Inbox
 from raftnet.celery.routing import Router
+from raftnet.client.core.process import Process, this_process
 
 
 class Transport(virtual.Transport):
@@ -33,7 +33,7 @@ class Transport(virtual.Transport):
 
     def __init__(self, client: Any, **options: Any) -> None:
         super().__init__(client, **options)
-        self._pid: int | None = None        # of the process that has connected
+        self._process: Process | None = None        # the process that has connected
         self._loop: Any = None
         # `celery inspect stats` prints a connection's host name, but not its password.
         url, token = split_token(client.hostname or "")
@@ -66,18 +66,18 @@ class Transport(virtual.Transport):
             failures.send("connect", self.cluster.client.rights)
         self.router = Router(self.cluster)
         self.inbox = Inbox()
-        self._pid = os.getpid()
+        self._process = this_process()
         return self
 
     def verify_connection(self, connection: Self) -> bool:
         """A forked process connects again, because the threads have stayed in its parent."""
-        return self._pid == os.getpid()
+        return self._process == this_process()
 
     def close_connection(self, connection: Self) -> None:
         super().close_connection(connection)
         if not self.verify_connection(connection):
             return
-        self._pid = None
+        self._process = None
         if self._loop is not None:
             self._loop.remove(self.inbox.open_socket())
             self._loop = None

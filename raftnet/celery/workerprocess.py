@@ -1,13 +1,14 @@
 """Tells which part of a Celery worker, if any, is running this code."""
 
-import os
 from typing import Any
 
 from celery import current_app, signals
 
+from raftnet.client.core.process import Process, this_process
+
 DRIVER_TYPE = "raftnet"
 
-_main_pid: int | None = None        # of the worker; the forks of its pool inherit this
+_main_process: Process | None = None        # of the worker; the forks of its pool inherit this
 
 
 def is_in_task() -> bool:
@@ -17,7 +18,7 @@ def is_in_task() -> bool:
 
 def is_main_process() -> bool:
     """Return whether this is a worker's main process, outside any task."""
-    return _main_pid == os.getpid() and not is_in_task()
+    return _main_process == this_process() and not is_in_task()
 
 
 def must_outlast_outages() -> bool:
@@ -29,14 +30,14 @@ def must_outlast_outages() -> bool:
         from celery.worker import state  # producers do not need the worker's modules
 
         return state.should_stop is None and state.should_terminate is None
-    return _main_pid is not None or is_in_task()
+    return _main_process is not None or is_in_task()
 
 
 @signals.worker_init.connect
 def _on_worker_init(**_arguments: Any) -> None:
     from celery.worker.consumer.mingle import Mingle
 
-    global _main_pid
-    _main_pid = os.getpid()
+    global _main_process
+    _main_process = this_process()
     # Mingle is the step in which a new worker asks the others which tasks are revoked.
     Mingle.compatible_transports.add(DRIVER_TYPE)

@@ -19,11 +19,11 @@ from raftnet.client.calls import leases
 from raftnet.client.calls.acks import Confirm
 from raftnet.client.calls.consuming import FULL_WAIT_S, ConsumeLoop
 from raftnet.client.calls.steps import Items, Operation
-from raftnet.client.core import forks
 from raftnet.client.core.logs import warn
+from raftnet.client.core.process import FORKED, this_process
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.values.times import Time
-from raftnet.errors import RaftnetError
+from raftnet.errors import NoAnswerError, RaftnetError
 from raftnet.wire.queueresults import Outcome
 
 
@@ -65,12 +65,14 @@ class Consumer:
                         changed.wait(FULL_WAIT_S)
                     else:
                         yield message
+                    keeper.check_process()
                     request = next(steps)
                     continue
                 try:
                     found = (acks.confirm(*request) if type(request) is Confirm
                              else self._client._send(request, self._stop))
                 except RaftnetError as error:
+                    keeper.check_process()      # a fork copies a green thread that is waiting
                     request = steps.throw(error)
                 else:
                     request = steps.send(found)
@@ -96,7 +98,7 @@ class _LeaseKeeper:
         self._loop = loop
         self._held = loop.held
         self._pool = client._pool           # closing the client replaces it
-        self._forks = forks.count
+        self._process = this_process()
         self._has_left = False
         self._thread = RepeatingThread(self._extend, loop.extend_every_s, "raftnet leases")
 
@@ -104,9 +106,14 @@ class _LeaseKeeper:
         """Start the thread. Call `leave` even if this is interrupted."""
         self._thread.start()
 
+    def check_process(self) -> None:
+        """Raise NoAnswerError in a forked child, which must not continue its parent's loop."""
+        if self._process != this_process():
+            raise NoAnswerError(FORKED, False)
+
     def leave(self) -> None:
         """Give back what the loop still holds, and end once the program has settled the rest."""
-        if self._forks != forks.count:
+        if self._process != this_process():
             return
         operation = self._loop.leave()
         self._has_left, self._held.on_change = True, self._end_if_done

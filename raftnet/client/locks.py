@@ -11,8 +11,8 @@ from raftnet.client.blocking.repeating import RepeatingThread
 from raftnet.client.blocking.stopping import END_S
 from raftnet.client.blocking.threads import start_thread
 from raftnet.client.calls.locks import LockClaim
-from raftnet.client.core import forks
 from raftnet.client.core.clocks import clock
+from raftnet.client.core.process import this_process
 from raftnet.client.lockstate import FREEING_EVENTS, LockState
 from raftnet.client.values.messages import KeyItem
 from raftnet.client.values.times import Time
@@ -55,7 +55,7 @@ class Lock(LockState):
 
     def release(self) -> None:
         """Let others have it. Where nobody answers, they get it when its time is over."""
-        if (renewing := self._renewing) is not None and self._forks == forks.count:
+        if (renewing := self._renewing) is not None and self._process == this_process():
             renewing.end()              # first, so that an interrupted release can be repeated
             self._renewing = None
             with contextlib.suppress(RaftnetError):
@@ -68,7 +68,7 @@ class Lock(LockState):
 
     def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
         try:
-            held = self.held or self._forks != forks.count
+            held = self.held or self._process != this_process()
             self.release()
         except BaseException:           # after Ctrl-C the lock must not be renewed for ever
             self.release()

@@ -10,9 +10,9 @@ from typing import Any
 
 from raftnet.client import watching
 from raftnet.client.calls.locks import LockClaim
-from raftnet.client.core import forks
 from raftnet.client.core.authentication import is_shut_out
 from raftnet.client.core.clocks import clock
+from raftnet.client.core.process import this_process
 from raftnet.client.values.checks import milliseconds
 from raftnet.client.values.messages import KeyItem
 from raftnet.client.values.receipts import default_consumer
@@ -37,7 +37,7 @@ class LockState:
         self._wait_s = None if wait_s is None else milliseconds(wait_s, "wait_s") / 1000
         self._claim = self._new_claim()     # raises for invalid arguments now
         self._renewing: Any = None          # the renewing thread or task; has `end`
-        self._forks = forks.count
+        self._process = this_process()
         self._holder = ""                   # the owner that was seen last
         self._refusal = ""                  # why the client can never renew the lock
 
@@ -48,7 +48,7 @@ class LockState:
     def held(self) -> bool:
         """Ask before each step that must not be done by two."""
         return (self._renewing is not None and not self.lost.is_set()
-                and clock() < self._claim.sure_until and self._forks == forks.count)
+                and clock() < self._claim.sure_until and self._process == this_process())
 
     @property
     def condition(self) -> dict[str, str | bytes]:
@@ -63,7 +63,7 @@ class LockState:
 
     def _begin_acquire(self) -> tuple[LockClaim, float]:
         """Return a new claim and the deadline for acquiring it."""
-        if self._renewing is not None and self._forks == forks.count:
+        if self._renewing is not None and self._process == this_process():
             raise LockError(f"this object already holds the lock {self._name}: create a separate "
                             "lock object for each thread or task")
         return self._new_claim(), math.inf if self._wait_s is None else clock() + self._wait_s
@@ -79,7 +79,7 @@ class LockState:
         return False
 
     def _note_acquired(self, claim: LockClaim) -> None:
-        self._claim, self.number, self._forks = claim, claim.number, forks.count
+        self._claim, self.number, self._process = claim, claim.number, this_process()
         self._refusal = ""
         if self.lost.is_set():              # an interrupted `clear` can leave the event locked
             self.lost.clear()

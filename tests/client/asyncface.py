@@ -30,7 +30,7 @@ from raftnet.client import (
     AsyncWatching,
     watching,
 )
-from raftnet.client.core import forks
+from raftnet.client.core.process import this_process
 from raftnet.client.watching import KEY, PREFIX, QUEUE
 
 LIMIT_S = 120.0     # against a hang: one call takes 3 s of CPU time, and the machine may be busy
@@ -40,7 +40,7 @@ class _Loop(threading.local):
     """The event loop of this process, and this thread's task in it."""
 
     loop: asyncio.AbstractEventLoop | None = None       # of all threads
-    forks = 0
+    process = None
 
     def __init__(self) -> None:
         self.calls: asyncio.Queue[tuple] | None = None
@@ -48,8 +48,8 @@ class _Loop(threading.local):
 
     def run(self, work: Callable[[], Awaitable[Any]]) -> Any:
         """What it gives, awaited by this thread's task."""
-        if _Loop.loop is None or _Loop.forks != forks.count:
-            _Loop.loop, _Loop.forks = asyncio.new_event_loop(), forks.count
+        if _Loop.loop is None or _Loop.process != this_process():
+            _Loop.loop, _Loop.process = asyncio.new_event_loop(), this_process()
             threading.Thread(target=_Loop.loop.run_forever, daemon=True).start()
         loop = _Loop.loop
         if self.its is not loop:

@@ -18,8 +18,8 @@ from raftnet.client.calls import leases
 from raftnet.client.calls.acks import Confirm
 from raftnet.client.calls.consuming import FULL_WAIT_S, ConsumeLoop
 from raftnet.client.calls.steps import Command, Items, Steps
-from raftnet.client.core import forks
 from raftnet.client.core.logs import warn
+from raftnet.client.core.process import FORKED, this_process
 from raftnet.client.values.receipts import AsyncLeasedMessage
 from raftnet.client.values.times import Time
 from raftnet.errors import NoAnswerError, RaftnetError
@@ -86,6 +86,8 @@ class _MessageIterator:
         return self
 
     async def __anext__(self) -> AsyncLeasedMessage:
+        if self._keeper.link.process != this_process():
+            raise NoAnswerError(FORKED, False)
         try:
             await self._end_turn()
             message = self._current = await self._next()
@@ -149,7 +151,7 @@ class _MessageIterator:
 
     def __del__(self) -> None:
         keeper = self.__dict__.get("_keeper")       # missing if __init__ raised
-        if keeper is None or keeper.link.forks != forks.count:
+        if keeper is None or keeper.link.process != this_process():
             return
         try:
             is_here = asyncio.get_running_loop() is keeper.link.loop

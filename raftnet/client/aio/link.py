@@ -21,6 +21,7 @@ from raftnet.client.core.exchange import Exchange, Read
 from raftnet.client.core.leadersearch import FailureState, LeaderSearch, permanent_error
 from raftnet.client.core.liveness import PROBE_ID, Liveness
 from raftnet.client.core.nodes import Nodes
+from raftnet.client.core.process import this_process
 from raftnet.client.core.session import RETRY_ELSEWHERE, RETRY_HERE, Refusal
 from raftnet.client.core.shardsearch import LOCAL_MAP
 from raftnet.client.core.timeouts import (
@@ -78,8 +79,8 @@ class AsyncLink(LoopOwner, SlotPool):
 
     @property
     def is_connected(self) -> bool:
-        """Whether the link has a connection now."""
-        return self._connection is not None
+        """Whether the link has a connection that this process may use."""
+        return self._connection is not None and self.process == this_process()
 
     def awaited(self) -> str:
         """Describe what the calls in flight are waiting for."""
@@ -451,7 +452,9 @@ class AsyncLink(LoopOwner, SlotPool):
         slot.trouble = None
 
     def close(self) -> None:
-        """Close the link now and fail all calls in flight."""
+        """Close the link now and fail all calls in flight. In a forked child, do nothing."""
+        if self.process != this_process():
+            return
         self.is_closed = True
         if self._search_task is not None:
             self._search_task.cancel()

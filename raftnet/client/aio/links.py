@@ -66,6 +66,7 @@ class Links:
         """Run one request of an internal command on the link of its shard."""
         if isinstance(request, Question) and request.kind == PAUSE:
             return await asyncio.sleep(request.wait_s)
+        self.home.check_owner()     # a forked child that runs its parent's loop renews nothing
         link = self.at(request.nodes or self.home.nodes)
         slot = link.take()
         link.internal.add(slot.number)

@@ -10,8 +10,8 @@ from raftnet.client.aio.runner import AsyncRunner
 from raftnet.client.aio.watching import AsyncWatching
 from raftnet.client.calls import keys
 from raftnet.client.calls.locks import LockClaim
-from raftnet.client.core import forks
 from raftnet.client.core.clocks import clock
+from raftnet.client.core.process import this_process
 from raftnet.client.lockstate import FREEING_EVENTS, LockState
 from raftnet.client.values.times import Time
 from raftnet.client.watching import named
@@ -56,7 +56,7 @@ class AsyncLock(LockState):
         """Let others have it, also where this call is cancelled. Where nobody answers, they get it
         when its time is over."""
         renewing, self._renewing = self._renewing, None
-        if renewing is None or self._forks != forks.count:
+        if renewing is None or self._process != this_process():
             return
         renewing.end()
         try:
@@ -71,7 +71,7 @@ class AsyncLock(LockState):
         return self
 
     async def __aexit__(self, _: object, error: BaseException | None, __: object) -> None:
-        held = self.held or self._forks != forks.count
+        held = self.held or self._process != this_process()
         await self.release()
         if not held and error is None:
             self._report_loss()

@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 from collections.abc import Callable
 
-from raftnet.client.core import forks
+from raftnet.client.core.process import FORKED, this_process
 from raftnet.errors import NoAnswerError
 
 
@@ -13,24 +13,24 @@ class LoopOwner:
 
     def __init__(self) -> None:
         self.loop = asyncio.get_running_loop()
-        self.forks = forks.count
+        self.process = this_process()
 
     @property
     def belongs_to_other_loop(self) -> bool:
         """Whether the owner is another event loop of this process that is not closed."""
         return (self.loop is not asyncio.get_running_loop() and not self.loop.is_closed()
-                and self.forks == forks.count)
+                and self.process == this_process())
 
     def check_owner(self) -> None:
         """Raise NoAnswerError if called from another event loop or process."""
-        if self.forks != forks.count:
-            raise NoAnswerError(forks.FORKED, False)
+        if self.process != this_process():
+            raise NoAnswerError(FORKED, False)
         if self.loop is not asyncio.get_running_loop():
             raise NoAnswerError("this operation belongs to another event loop: start it again in "
                                 "this loop", False)
 
     def call_from_any_thread(self, callback: Callable[..., object], *args: object) -> None:
         """Schedule the callback in the owning loop, unless that is closed or this is a fork."""
-        if self.forks == forks.count:
+        if self.process == this_process():
             with contextlib.suppress(RuntimeError):
                 self.loop.call_soon_threadsafe(callback, *args)

@@ -33,10 +33,10 @@ from raftnet.client.calls.steps import (
     result_of,
     shortened,
 )
-from raftnet.client.core import forks
 from raftnet.client.core.clocks import clock, session_clock
 from raftnet.client.core.exchange import NextChange, Read
 from raftnet.client.core.nodes import Nodes
+from raftnet.client.core.process import this_process
 from raftnet.client.core.resume import Resume, Resumed
 from raftnet.client.values.times import Time
 from raftnet.errors import MalformedError, NoAnswerError, RaftnetError, RefusedError
@@ -104,7 +104,7 @@ class AsyncRunner(ClientBase):
         """The links of the running event loop, created on first use."""
         links = self._links
         if (links is None or links.home.loop is not asyncio.get_running_loop()
-                or links.home.forks != forks.count):
+                or links.home.process != this_process()):
             return self._move_to_this_loop(links)
         return links
 

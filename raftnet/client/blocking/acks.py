@@ -18,9 +18,9 @@ from raftnet.client.calls import returns
 from raftnet.client.calls.acks import AckPipeline, fail_next_call, is_moved
 from raftnet.client.calls.heldleases import HeldLeases
 from raftnet.client.calls.steps import Command, Resumes, result_of
-from raftnet.client.core import forks
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.networkerrors import NO_ANSWER
+from raftnet.client.core.process import this_process
 from raftnet.errors import NoAnswerError, RaftnetError, RefusedError
 from raftnet.wire.requests import Reply
 
@@ -86,7 +86,7 @@ class BlockingAcks(AckPipeline):
 
     def finish(self, limit_s: float = math.inf) -> None:
         """Wait for all acknowledgements, for `limit_s` or the client's time limit at most."""
-        if self._forks != forks.count:
+        if self._process != this_process():
             return
         try:
             self._wait(min(limit_s, self._client._timeout_s), gives_up=True)
@@ -96,7 +96,7 @@ class BlockingAcks(AckPipeline):
             self._end_thread()
 
     def _settle(self) -> None:
-        if self._forks != forks.count:      # the parent waits for them
+        if self._process != this_process():      # the parent waits for them
             self._unregister()
             return
         try:

@@ -5,7 +5,7 @@ OSError, damaged bytes a FrameError; after either the connection is of no use. W
 and what to do then, is link.py's affair.
 
 After a fork the child closes its copies of all connections: they go on in the parent, and a node
-must notice when the parent ends.
+must notice when the parent ends. If the fork ran no handlers, the child does so at its first dial.
 """
 
 import contextlib
@@ -23,6 +23,7 @@ from raftnet.client.core import authentication
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.networkerrors import NO_ANSWER, is_foreign
+from raftnet.client.core.process import Process, this_process
 from raftnet.client.core.timeouts import greeting_s
 from raftnet.errors import MalformedError, PinError
 from raftnet.wire.address import parse_address
@@ -40,22 +41,35 @@ _TCP_THIN_LINEAR_TIMEOUTS = 16      # linux/tcp.h: what is lost again is not sen
 _POLL_MS_MAX = 2**31 - 1
 _CHECK_S = 0.01                     # no shard is removed and stopped within this time
 
-_sockets: "weakref.WeakSet[socket.socket]" = weakref.WeakSet()
+_sockets: "dict[Process, weakref.WeakSet[socket.socket]]" = {}
 
 
-def _close_in_child() -> None:
-    for sock in list(_sockets):
-        sock.close()
+def _close_inherited() -> None:
+    """Close the sockets that an ancestor of this process has opened."""
+    for process in list(_sockets):
+        if process != this_process():
+            for sock in list(_sockets.pop(process, ())):
+                _close_copy(sock)
+
+
+def _close_copy(sock: socket.socket) -> None:
+    sock.close()
+    # uvloop keeps the descriptor open, and may close it later. So its number must stay in use, and
+    # an unconnected socket takes the place of the connection.
+    if sock.fileno() >= 0:
+        with socket.socket(sock.family) as unconnected:
+            os.dup2(unconnected.fileno(), sock.fileno(), inheritable=False)
 
 
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_close_in_child)
+    os.register_at_fork(after_in_child=_close_inherited)
 
 
 def new_socket(family: int, kind: int, protocol: int) -> socket.socket:
     """One that the child of a fork closes."""
+    _close_inherited()
     sock = socket.socket(family, kind, protocol)
-    _sockets.add(sock)
+    _sockets.setdefault(this_process(), weakref.WeakSet()).add(sock)
     return sock
 
 

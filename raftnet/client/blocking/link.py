@@ -11,7 +11,6 @@ import math
 import time
 
 from raftnet.client.blocking.connection import Connection, dial_patiently
-from raftnet.client.core import forks
 from raftnet.client.core.authentication import revocation
 from raftnet.client.core.clocks import clock, session_clock
 from raftnet.client.core.endpoint import Endpoint
@@ -20,6 +19,7 @@ from raftnet.client.core.leadersearch import LeaderSearch, permanent_error
 from raftnet.client.core.liveness import PROBE_ID, Liveness
 from raftnet.client.core.networkerrors import describe_os_error, is_foreign
 from raftnet.client.core.nodes import Nodes
+from raftnet.client.core.process import FORKED, this_process
 from raftnet.client.core.session import RETRY_ELSEWHERE, RETRY_HERE, ClientSession, Refusal
 from raftnet.client.core.shardsearch import LOCAL_MAP
 from raftnet.client.core.timeouts import DIAL_S_MIN, LAST_TRY_S, ROUND_TRIPS
@@ -46,7 +46,7 @@ class Link:
         self._dialled = ""                      # the node that was gone to last
         self.alive_at = 0.0                     # when a node answered the newest probe
         self.timeouts = self.nodes.timeouts
-        self.forks = forks.count                # when this link was made
+        self.process = this_process()
         self.liveness = Liveness(nodes, clock())
         self._waited_s = 0.0                # in silence already, before the next turn
         self._refused = 0                       # by this connection's node: the newest code
@@ -77,11 +77,10 @@ class Link:
             sent_at: float) -> Reply | None:
         """Send one command in a session that has no other under way, and give its reply: what
         `turn` does where nothing is unusual, in far fewer steps. None: turns go on from there.
-        `sent_at` is the present by the session's clock."""
+        `sent_at` is the present by the session's clock. The link must be of this process."""
         connection, liveness, now = self.connection, self.liveness, clock()
         if (connection is None or liveness.is_probing or now >= liveness.refresh_at
                 or now >= deadline or liveness.backoff > 1.0 or not self.search.is_healthy
-                or self.forks != forks.count
                 or connection.reads_first and connection.has_news(now)):
             session.submit(command)
             return None
@@ -114,8 +113,8 @@ class Link:
         With `block`, waits until something came (or the exchange must try again). Raises
         NoAnswerError after the deadline, RefusedError for what no retry can heal.
         """
-        if self.forks != forks.count:
-            raise NoAnswerError(forks.FORKED, False)
+        if self.process != this_process():
+            raise NoAnswerError(FORKED, False)
         now = clock()
         if now >= deadline:
             self._out_of_time(exchange)

@@ -5,18 +5,16 @@ After anything else (an error, Ctrl-C, a timeout raised on any line) the channel
 that no call reads a reply meant for another. There are no locks: deque operations are atomic, also
 between threads and signal handlers.
 
-In a forked child all pools are empty. The sessions continue in the parent.
+A forked child empties the pool before its first call. The sessions continue in the parent.
 """
 
 import contextlib
 import itertools
-import os
-import weakref
 from collections import deque
 
 from raftnet.client.blocking.link import Link
-from raftnet.client.core import forks
 from raftnet.client.core.clocks import clock, session_clock
+from raftnet.client.core.process import this_process
 from raftnet.client.core.session import ClientSession, new_session
 from raftnet.client.core.slotsessions import SlotSessions
 from raftnet.errors import RaftnetError
@@ -64,13 +62,19 @@ class Pool:
     def __init__(self, link: Link, request_ids: "itertools.count[int]"):
         self._link = link
         self._request_ids = request_ids
+        self._closed = False
+        self._start_empty()
+
+    def _start_empty(self) -> None:
+        """Start without channels or sessions, at creation and again in a forked child."""
         self._free: deque[Channel] = deque()        # the most recently used is on the right
         self.slot_sessions = SlotSessions()
-        self._closed = False
-        _pools.add(self)
+        self._process = this_process()      # set last, because other threads may be taking channels
 
     def take(self) -> Channel:
         """Return a channel for one call, creating one if none is idle."""
+        if self._process != this_process():
+            self._start_empty()
         free = self._free
         if len(free) > CHANNELS_KEPT:
             self._end_idle()
@@ -90,7 +94,7 @@ class Pool:
     def give_back(self, channel: Channel, in_session: bool = True) -> None:
         """Return a channel whose requests are all answered. `in_session` says whether the call used
         the session, which expires if it stays unused."""
-        if channel.link.forks != forks.count:
+        if channel.link.process != self._process:
             return                      # it belongs to the parent process
         channel.used = session_clock()
         if in_session:
@@ -123,16 +127,3 @@ class Pool:
                 channel.end(clock() + END_S, wait=False)
             else:
                 self._free.appendleft(channel)
-
-
-_pools: "weakref.WeakSet[Pool]" = weakref.WeakSet()
-
-
-def _forget_in_child() -> None:
-    for pool in list(_pools):
-        pool._free.clear()
-        pool.slot_sessions.clear()
-
-
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_forget_in_child)

@@ -5,6 +5,7 @@ import threading
 from collections.abc import Callable
 
 from raftnet.client.blocking.threads import start_thread
+from raftnet.client.core.process import halt_if_forked, this_process
 
 
 class Wakeup:
@@ -27,13 +28,14 @@ class Wakeup:
 
 class RepeatingThread:
     """A thread that calls `work` every `every_s` seconds until `end`. It never keeps the program
-    from exiting, and a fork does not copy it."""
+    from exiting, and it does not continue in a forked child."""
 
     def __init__(self, work: Callable[[], None], every_s: float, name: str) -> None:
         self._work = work
         self._every_s = every_s
         self._over = Wakeup()
         self._name = name
+        self._process = this_process()
 
     def start(self) -> None:
         """Start the thread. Call `end` even if this is interrupted."""
@@ -45,4 +47,5 @@ class RepeatingThread:
 
     def _run(self) -> None:
         while not self._over.wait(self._every_s):
+            halt_if_forked(self._process)
             self._work()

@@ -10,8 +10,8 @@ import contextlib
 import socket
 
 from raftnet.client.blocking.link import Link
-from raftnet.client.core import forks
 from raftnet.client.core.clocks import clock
+from raftnet.client.core.process import this_process
 from raftnet.client.core.session import ClientSession
 from raftnet.wire import commands
 
@@ -23,7 +23,7 @@ class Stop:
 
     def __init__(self) -> None:
         self.asked = False
-        self._forks = forks.count
+        self._process = this_process()
         self._wakes, self._writes = self._sockets = socket.socketpair()
         self._writes.setblocking(False)
 
@@ -34,7 +34,7 @@ class Stop:
     def ask(self) -> None:
         """End all current and future waits."""
         first, self.asked = not self.asked, True
-        if first and self._forks == forks.count:       # a child must not wake its parent
+        if first and self._process == this_process():       # a child must not wake its parent
             with contextlib.suppress(OSError):
                 self._writes.send(b"\0")                    # never read, so all waiters see it
 

@@ -19,9 +19,9 @@ from typing import Any, NamedTuple
 
 from raftnet.client.calls.heldleases import HeldLeases
 from raftnet.client.calls.steps import Command, Resumes
-from raftnet.client.core import forks
 from raftnet.client.core.networkerrors import NO_ANSWER
 from raftnet.client.core.nodes import Nodes
+from raftnet.client.core.process import this_process
 from raftnet.client.core.session import ClientSession
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.values.statuses import check_status
@@ -55,7 +55,7 @@ class AckPipeline(abc.ABC):
         self._slot = slot_of(queue)
         self._held = held
         self._say = say
-        self._forks = forks.count
+        self._process = this_process()
         self._unsent: list[LeasedMessage] = []
         self._sent: dict[int, list[LeasedMessage]] = {}     # by sequence
         self._leases: dict[int, list[Reply]] = {}           # by sequence: where the reply goes
@@ -66,7 +66,7 @@ class AckPipeline(abc.ABC):
         self._registered: list[Any] | None = None           # the list that contains `_settle`
 
     def __bool__(self) -> bool:
-        return bool(self._unsent or self._sent or self._moved) and self._forks == forks.count
+        return bool(self._unsent or self._sent or self._moved) and self._process == this_process()
 
     @property
     def has_unsent(self) -> bool:
@@ -82,7 +82,7 @@ class AckPipeline(abc.ABC):
         The messages of a stream must be enqueued before their source is acknowledged."""
         unsettled = self._client._caller.unsettled
         return (unsettled is self._owner and len(unsettled) == (unsettled is self._registered)
-                and self._forks == forks.count)
+                and self._process == this_process())
 
     def is_apart_from(self, command: bytes) -> bool:
         """Return whether a command, without its length, concerns only other shards. It cannot see

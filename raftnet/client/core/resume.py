@@ -11,7 +11,7 @@ import time
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from raftnet.client.core import forks
+from raftnet.client.core.process import this_process
 from raftnet.client.core.session import ClientSession, request_checksum
 from raftnet.errors import MalformedError
 
@@ -52,7 +52,7 @@ class Resumed:
         self.session_id = session
         self._sequence = sequence
         self._number = number
-        self._forks = forks.count
+        self._process = this_process()
         minutes = (number or 0) >> 4 * CHECKSUM_DIGITS
         self.sent = float(minutes * _MINUTE_S)      # as in a Token
 
@@ -64,7 +64,7 @@ class Resumed:
 
     def session(self, marked: bytes, request_ids: Iterator[int]) -> ClientSession:
         """Return the session as before the request. Raises MalformedError for another request."""
-        if self._forks != forks.count:
+        if self._process != this_process():
             raise MalformedError("only the parent process can resume that request: to resume it "
                                  "here, create a Client with `resume` in this process")
         if not is_of(self._number, marked):

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from raftnet.client.core.logs import warn
+from raftnet.client.core.process import Process, this_process
 from raftnet.client.values.checks import U64_MAX
 from raftnet.client.values.endings import Ending, ending_after, is_request, reason_of
 from raftnet.client.values.messages import Message
@@ -39,7 +40,8 @@ class _Taken(Message):
 
     __slots__ = ("client", "lease_s", "settled", "lost", "queue", "_in_block", "_settled_by",
                  "_auto_acked", "_yielded", "_handed_over", "_in_pool", "_ending", "_outcome",
-                 "_on_settled", "_ack_in_loop", "group", "_keep_ms", "_control", "__weakref__")
+                 "_on_settled", "_ack_in_loop", "group", "_keep_ms", "_control", "_block_process",
+                 "__weakref__")
 
     def note_end(self, lost: bool = False) -> None:
         """It is settled; `lost`: others have settled it."""
@@ -65,6 +67,7 @@ class _Leased(_Taken):
         self._keep_ms: int | None = 0   # above 0 for a job; None if the reply's form does not say
         self.settled = self.lost = False
         self._in_block = False          # its `with` block is open
+        self._block_process: Process | None = None      # the process that entered the block
         self._settled_by = ""           # an Ending's verb, once the program has called that method
         self._auto_acked = False        # its consume() loop has acknowledged it, or is doing so
         self._yielded = False           # its consume() loop has passed it to the program
@@ -112,12 +115,15 @@ class _Leased(_Taken):
                  "tasks")
 
     def _enter(self) -> None:
+        self._block_process = this_process()
         self._in_block = True           # first: the loop sets _auto_acked first, and reads this
         if self._auto_acked:            # Ctrl-C in a call would leave the block open for ever
             self._warn_if_auto_acked("entered its `with` block")
 
     def _needs_settling(self, error: BaseException | None) -> bool:
         """Return whether the end of its block has to settle it."""
+        if self._block_process != this_process():
+            return False                # a child was forked inside the block
         if self.settled and error is not None:
             self._warn_if_auto_acked(f"failed with {reason_of(error)!r}")
         if self._in_pool and error is not None and (

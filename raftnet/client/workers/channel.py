@@ -32,6 +32,7 @@ from time import sleep  # gevent may replace the attribute
 from typing import Any, NamedTuple
 
 from raftnet.client.core.endpoint import Endpoint
+from raftnet.client.core.process import this_process
 from raftnet.client.values.endings import Ending
 from raftnet.client.values.history import Step
 from raftnet.client.values.receipts import LeasedMessage
@@ -259,7 +260,7 @@ class Channel:
         self._values: deque[Any] = deque()      # decoded, but not yet yielded
         self._read_lock = threading.Lock()
         self._send_lock = threading.RLock()     # reentrant, because a signal handler may log
-        self._pid = os.getpid()
+        self._process = this_process()
         # An optimisation: wait in poll() rather than in recv(). Linux wakes a blocked recv(), but
         # not a poll(), each time the pool reads one of our reports.
         self._poll = None
@@ -270,7 +271,7 @@ class Channel:
     @property
     def is_forked(self) -> bool:
         """Whether this process is a copy that a job has made with fork()."""
-        return os.getpid() != self._pid
+        return this_process() != self._process
 
     def fileno(self) -> int:
         return self._socket.fileno()
@@ -285,7 +286,7 @@ class Channel:
         os.dup2(descriptor, self.fileno(), inheritable=False)
         os.close(descriptor)
         self._socket.setblocking(True)
-        self._pid = os.getpid()
+        self._process = this_process()
         self._send_lock = threading.RLock()     # another thread may have held the template's
 
     def __iter__(self) -> Iterator[Any]:

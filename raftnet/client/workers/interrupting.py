@@ -15,7 +15,6 @@ a protected call, there are two further ways to deliver the exception:
 """
 
 import inspect
-import os
 import signal
 import sys
 from _thread import (  # gevent may replace the attributes
@@ -29,6 +28,7 @@ from time import sleep
 from types import FrameType
 from typing import Any
 
+from raftnet.client.core.process import this_process
 from raftnet.client.workers.control import Control
 from raftnet.client.workers.databaselibraries import is_in_database_library
 
@@ -64,7 +64,7 @@ class Interrupter:
     def __init__(self) -> None:
         self._control: Control | None = None        # of the running job
         self._main_thread_id = get_ident()
-        self._pid = os.getpid()
+        self._process = this_process()
         self._send_lock = allocate_lock()
         self._previous_handler = signal.signal(SIGNAL, self._on_signal)
 
@@ -82,7 +82,7 @@ class Interrupter:
         """Stop interrupting the job, and remove the profile function if it is still installed."""
         self._control = None
         control.interrupt = None
-        if control.causes and os.getpid() == self._pid:     # told to stop, and not a forked child
+        if control.causes and this_process() == self._process:      # told to stop, and not a fork
             # The lock waits for a running `_send`, so that its signal arrives before the next job.
             with self._send_lock:
                 if sys.getprofile() == self._on_call:

@@ -6,7 +6,6 @@ never replaces the value of a later attempt.
 """
 
 import contextlib
-import os
 import threading
 import time
 from collections.abc import Callable
@@ -14,6 +13,7 @@ from typing import Any, NamedTuple
 
 from raftnet.client.blocking.threads import NoThreadError, start_thread
 from raftnet.client.calls.retrying import may_heal
+from raftnet.client.core.process import halt_if_forked, this_process
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.values.storedsteps import KEPT_S
 from raftnet.errors import RaftnetError
@@ -75,11 +75,11 @@ class Reporter:
         # The newest unwritten reports, by queue and message id. A queue has an entry for as long
         # as its thread runs.
         self._unwritten: dict[str, dict[int, Report]] = {}
-        self._pid = os.getpid()     # set last, because other threads read it without the lock
+        self._process = this_process()      # set last: other threads read it without the lock
 
     def add(self, report: Report) -> None:
         """Schedule a report, or drop it if no thread can be started. Any thread may call this."""
-        if self._pid != os.getpid():        # a forked child has none of the threads
+        if self._process != this_process():        # a forked child has none of the threads
             self._reset()
         queue = report.message.queue
         with self._lock, contextlib.suppress(NoThreadError):
@@ -90,7 +90,9 @@ class Reporter:
 
     def _write_periodically(self, queue: str) -> None:
         """Write a queue's reports at intervals, until an interval brings no new report."""
+        process = this_process()
         while True:
+            halt_if_forked(process)
             with self._lock:
                 reports = list(self._unwritten.pop(queue, {}).values())
                 if not reports:

@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 from raftnet.client import Client, NoAnswerError, RaftnetError, RefusedError, Status
 from raftnet.client.blocking.threads import start_thread
 from raftnet.client.core.logs import NAME
+from raftnet.client.core.process import Process, halt_if_forked, this_process
 from raftnet.client.values.checks import bounded_milliseconds
 from raftnet.client.values.newdelays import SinceEnqueue
 from raftnet.client.values.statuses import is_too_old
@@ -105,13 +106,14 @@ class Held:
     def commit(self) -> None:
         """Let the calls run. The database has already committed, so an outage raises no exception:
         a thread keeps trying instead."""
-        self.error = _retries.known_outage(self.route) or self.try_release()
+        retries = _own_retries()
+        self.error = retries.known_outage(self.route) or self.try_release()
         if self.error:
             logging.getLogger(NAME).error(
                 "job %d of %s is committed but still held (%s); this process keeps trying. If it "
                 "exits first, delete the key %s and promote the messages that contain this name",
                 self.ids[0], self.route.queue, self.error, self._marker)
-            _retries.add(self)
+            retries.add(self)
         self.route.connection.enqueued()
 
     def try_release(self) -> RaftnetError | None:
@@ -181,12 +183,9 @@ class _Retries:
     """The committed calls whose release has failed. One thread for each route retries in order."""
 
     def __init__(self) -> None:
-        self.reset()
-
-    def reset(self) -> None:
-        """Forget all calls. A forked child does this, because it has none of the threads."""
         self._waiting: dict[_Route, dict[Held, None]] = {}      # the inner dict is an ordered set
         self._lock = threading.Lock()
+        self._process = this_process()
 
     def known_outage(self, route: _Route) -> RaftnetError | None:
         """Return the last error if the route's nodes do not answer. A further commit then need not
@@ -210,6 +209,7 @@ class _Retries:
     def _retry(self, route: _Route) -> None:
         """Retry the releases of one route until all have succeeded."""
         while True:
+            halt_if_forked(self._process)
             with self._lock:
                 waiting = list(self._waiting.get(route, ()))
                 if not waiting:
@@ -225,6 +225,9 @@ class _Retries:
             time.sleep(_PAUSE_S)
 
 
-_retries = _Retries()
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_retries.reset)
+_retries_by_process: dict[Process, _Retries] = {}
+
+
+def _own_retries() -> _Retries:
+    """Return the retries of this process. A forked child leaves those of its parent alone."""
+    return _retries_by_process.setdefault(this_process(), _Retries())
