@@ -4,7 +4,7 @@ import atexit
 import functools
 import time
 import weakref
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator, Callable, MutableMapping
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from raftnet.client import Client
@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 
 Result = TypeVar("Result")
 _clients = weakref.WeakSet[Client]()
+_CLIENTS_ATTRIBUTE = "_raftnet_clients"
 
 
 @atexit.register
@@ -35,6 +36,17 @@ class _LoopClient(NamedTuple):
     closer: AsyncGenerator[None, None]
 
 
+def _clients_of(loop: "asyncio.AbstractEventLoop") -> "MutableMapping[Connection, _LoopClient]":
+    """Return the clients of an event loop.
+
+    The loop itself holds them. A client refers to its loop, so any other holder would keep a loop
+    alive, with its file descriptors, that the program has abandoned without closing it.
+    """
+    if not hasattr(loop, _CLIENTS_ATTRIBUTE):
+        setattr(loop, _CLIENTS_ATTRIBUTE, weakref.WeakKeyDictionary())
+    return getattr(loop, _CLIENTS_ATTRIBUTE)
+
+
 class Connection:
     """A blocking client, which is created on first use, and an AsyncClient for each event loop."""
 
@@ -44,7 +56,6 @@ class Connection:
         self._connect = connect
         self._warnings: set[str] = set()
         self._reporter = Reporter(self.warn_once)
-        self._by_loop: dict[asyncio.AbstractEventLoop, _LoopClient] = {}
 
     @functools.cached_property
     def client(self) -> Client:
@@ -91,20 +102,14 @@ class Connection:
         """Return `await request(client)`, with the running event loop's AsyncClient. `request` is
         annotated for Client, because both classes have the same methods."""
         import asyncio  # slow to load
-        loop = asyncio.get_running_loop()
-        if loop not in self._by_loop:
-            self._forget_closed_loops()
+        clients = _clients_of(asyncio.get_running_loop())
+        if self not in clients:
             client = self._new_async_client()
             closer = _closing(client)
-            self._by_loop[loop] = _LoopClient(client, closer)
+            clients[self] = _LoopClient(client, closer)
             await anext(closer)     # once it has started, the loop will close the generator
         untyped_request: Callable[[Any], Any] = request
-        return await untyped_request(self._by_loop[loop].client)
-
-    def _forget_closed_loops(self) -> None:
-        for loop in list(self._by_loop):        # a copy, because other threads may add their loops
-            if loop.is_closed():
-                self._by_loop.pop(loop, None)
+        return await untyped_request(clients[self].client)
 
     def _new_async_client(self) -> "AsyncClient":
         """Return an AsyncClient like `client`. In a worker, its requests also wait out outages."""
