@@ -99,7 +99,6 @@ class AsyncAcks(AckPipeline):
         if self._taken is None:
             self._link = self._links.at(self._shard())
             slot = self._link.take()
-            slot.future = None          # that of its last call
             self._link.internal.add(slot.number)
             self._taken = slot, self._links.start(self._read_all(slot))
         (slot, reading), link, limit_s = self._taken, self._link, self._client._timeout_s

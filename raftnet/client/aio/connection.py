@@ -8,7 +8,7 @@ import contextlib
 import math
 import socket
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 from raftnet.client.blocking.connection import new_socket, send_promptly
 from raftnet.client.core import authentication
@@ -65,8 +65,8 @@ class AsyncConnection(asyncio.BufferedProtocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Keep the transport for writing."""
-        assert isinstance(transport, asyncio.Transport)
-        self._transport = transport
+        # uvloop's transports have the methods of this class, but do not inherit from it.
+        self._transport = cast(asyncio.Transport, transport)
 
     def get_buffer(self, _: int) -> memoryview:
         """Return the read buffer. Without one, each read allocates 256 KiB: three system calls."""

@@ -177,10 +177,13 @@ class AsyncLink(LoopOwner, SlotPool):
         if slot.future is None:
             if self.on_abandoned is not None:
                 self.on_abandoned(slot, error)
+        elif slot.streaming:
+            if slot.future.done():          # the caller has been woken, and is not waiting again
+                slot.future = self.loop.create_future()
+            slot.future.set_exception(error)
+            slot.future.exception()         # mark as retrieved: the caller checks it later
         elif not slot.future.done():
             slot.future.set_exception(error)
-            if slot.streaming:
-                slot.future.exception()     # mark as retrieved: the caller checks it later
 
     def _out_of_time(self, slot: CallSlot) -> None:
         trouble = slot.trouble or self.search.trouble
@@ -298,7 +301,7 @@ class AsyncLink(LoopOwner, SlotPool):
         if self.is_closed:
             self._end_all()
         elif self._search_task is None or self._search_task.done():
-            self._search_task = self.loop.create_task(self._find_leader())
+            self._search_task = self.start_task(self._find_leader())
 
     async def _find_leader(self) -> None:
         try:

@@ -48,7 +48,7 @@ class Links:
 
     def start(self, work: Coroutine[Any, Any, Result]) -> asyncio.Task[Result]:
         """Start a task that closing the client waits for."""
-        task = self.home.loop.create_task(work)
+        task = self.home.start_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         return task

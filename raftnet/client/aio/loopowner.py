@@ -2,10 +2,13 @@
 
 import asyncio
 import contextlib
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
+from typing import Any, TypeVar
 
 from raftnet.client.core.process import FORKED, this_process
 from raftnet.errors import NoAnswerError
+
+Result = TypeVar("Result")
 
 
 class LoopOwner:
@@ -28,6 +31,14 @@ class LoopOwner:
         if self.loop is not asyncio.get_running_loop():
             raise NoAnswerError("this operation belongs to another event loop: start it again in "
                                 "this loop", False)
+
+    def start_task(self, work: Coroutine[Any, Any, Result]) -> asyncio.Task[Result]:
+        """Start a task that begins in a later iteration of the owning loop.
+
+        The loop's task factory is bypassed, because an eager one would run `work` before the caller
+        has finished setting it up.
+        """
+        return asyncio.Task(work, loop=self.loop)
 
     def call_from_any_thread(self, callback: Callable[..., object], *args: object) -> None:
         """Schedule the callback in the owning loop, unless that is closed or this is a fork."""

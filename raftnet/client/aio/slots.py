@@ -53,6 +53,14 @@ class CallSlot:
         self.trouble: FailureState | None = None     # refusals of this call alone
         self._reply: Reply | None = None
 
+    @property
+    def has_failed(self) -> bool:
+        """Whether the call has ended with an error."""
+        future = self.future
+        if future is None or not future.done() or future.cancelled():
+            return False
+        return future.exception() is not None
+
     def next_id(self) -> int:
         """Return a request id for a frame that is not part of the session."""
         return next(self.ids) & _ID_MAX
@@ -84,6 +92,7 @@ class SlotPool:
         if not self._free:
             return CallSlot(next(self._numbers), self.nodes)
         slot = self._free.pop()
+        slot.future = None          # that of its last call
         if session_clock() - slot.used >= pool.SESSION_IDLE_S:
             slot.new_session()
         return slot

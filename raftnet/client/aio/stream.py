@@ -69,7 +69,6 @@ class AsyncStream:
     def _connect(self, nodes: Nodes) -> None:
         self._link = self._links.at(nodes)
         self._slot = self._link.take()
-        self._slot.future = None
 
     def _take_ids(self) -> Iterator[int | RefusedError]:
         for reply in self._session.take_answers():

@@ -145,6 +145,8 @@ class AsyncWatching(Outages):
         if slot.number in link.in_flight:
             future = link.expect(slot, limit_s)
             link.send(slot)                     # requests the watch again after a listing
+        elif slot.future is not None and slot.has_failed:       # while nobody was waiting
+            future = slot.future
         else:
             future = link.begin(slot, exchange, limit_s, streaming=True)
         try:
@@ -155,6 +157,7 @@ class AsyncWatching(Outages):
                 if future.done():
                     future.result()
         except RaftnetError:
+            slot.future = None
             exchange.connection_lost()          # the next call requests the watch again
             raise
         if exchange.begun:
