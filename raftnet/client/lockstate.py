@@ -48,7 +48,7 @@ class LockState:
     def held(self) -> bool:
         """Ask before each step that must not be done by two."""
         return (self._renewing is not None and not self.lost.is_set()
-                and clock() < self._claim.sure_until and self._process == this_process())
+                and self._claim.is_sure and self._process == this_process())
 
     @property
     def condition(self) -> dict[str, str | bytes]:

@@ -12,7 +12,7 @@ import contextlib
 from raftnet.client.calls import keys
 from raftnet.client.calls.steps import Command, Steps
 from raftnet.client.calls.transactions import ABSENT
-from raftnet.client.core.clocks import clock
+from raftnet.client.core.clocks import clock, wall_clock
 from raftnet.client.values.checks import bounded_milliseconds
 from raftnet.errors import LockError, MalformedError, StateRefusedError
 from raftnet.wire.commands import Status
@@ -34,8 +34,15 @@ class LockClaim:
         self.owner = owner
         self.number = 0
         self.sure_until = 0.0
+        self._sure_until_wall = 0.0         # the same time, by the wall clock
         self._ttl_s = ttl_s
         self._ours = Condition(ConditionKind.EQUALS, owner.encode())
+
+    @property
+    def is_sure(self) -> bool:
+        """Whether the lock cannot have expired. Only the wall clock may show that this machine was
+        suspended. If that clock was merely set forward, the next renewal makes this true again."""
+        return clock() < self.sure_until and wall_clock() < self._sure_until_wall
 
     def take(self) -> Steps[bool]:
         """Return True if it is ours now, with most of its time to live left, and False if somebody
@@ -47,7 +54,7 @@ class LockClaim:
                 is_ours = yield from self._create()
             if not is_ours:
                 return False
-            if self.sure_until - clock() > share * self._ttl_s:
+            if self.is_sure and self.sure_until - clock() > share * self._ttl_s:
                 return True
         with contextlib.suppress(StateRefusedError):    # it has expired already
             yield self.release()
@@ -56,6 +63,7 @@ class LockClaim:
 
     def _create(self) -> Steps[bool]:
         sent = clock()
+        sent_wall = wall_clock()
         try:
             self.number = yield keys.put(self.key, self.owner, self._ttl_s, ABSENT)
         except StateRefusedError as error:
@@ -67,6 +75,7 @@ class LockClaim:
             self.number, self.sure_until = error.version or 0, 0.0
         else:
             self.sure_until = sent + self._ttl_s
+            self._sure_until_wall = sent_wall + self._ttl_s
         return True
 
     def _try_to_renew(self) -> Steps[bool]:
@@ -81,11 +90,13 @@ class LockClaim:
     def renew(self) -> Command[int]:
         """Renew the lock. A StateRefusedError means that it is lost."""
         sent = clock()
+        sent_wall = wall_clock()
         put = keys.put(self.key, self.owner, self._ttl_s, self._ours)
 
         def read(status: int, payload: bytes) -> int:
             version = put.read(status, payload)
             self.sure_until = sent + self._ttl_s
+            self._sure_until_wall = sent_wall + self._ttl_s
             return version
 
         return put._replace(read=read)

@@ -10,6 +10,11 @@ clock = time.monotonic if _CLOCK is None else functools.partial(time.clock_getti
 _WALL_CLOCK_AHEAD = time.time() - clock()
 
 
+def wall_clock() -> float:
+    """Return the Unix time, which shows every suspension, but may be set in either direction."""
+    return time.time()
+
+
 def session_clock() -> float:
     """Return the time for the age of requests: clock() plus any suspension that only the wall clock
     shows (of a virtual machine, or of a laptop without CLOCK_BOOTTIME)."""
