@@ -434,7 +434,7 @@ class ClientTest(unittest.TestCase):
     def test_an_idle_session_is_not_used_again(self):
         client = self.client()
         client.queue().enqueue("a")
-        with mock.patch.object(pool, "SESSION_IDLE_S", -1.0):
+        with mock.patch.object(time, "time", return_value=time.time() + 400.0):
             client.queue().enqueue("b")
         heads = [requests.decode_request_head(body) for body in self.cluster.bodies]
         self.assertEqual([head[1] for head in heads], [1, 1])

@@ -12,7 +12,7 @@ import math
 import re
 import unittest
 
-from raftnet.client.blocking.pool import SESSION_IDLE_S
+from raftnet.client.core.replacement import SESSION_IDLE_S
 from raftnet.client.core import session as client_session
 from raftnet.config import (GatewayConfig, MachineConfig, MemoryConfig, NetConfig, RaftConfig,
                             SnapshotConfig, WireConfig)

@@ -16,7 +16,7 @@ from raftnet.client.calls import returns
 from raftnet.client.calls.acks import AckPipeline, fail_next_call, is_moved
 from raftnet.client.calls.heldleases import HeldLeases
 from raftnet.client.calls.steps import Command, Resumes, result_of
-from raftnet.client.core.clocks import clock, session_clock
+from raftnet.client.core.clocks import clock
 from raftnet.errors import NoAnswerError, RaftnetError
 from raftnet.wire.requests import Reply
 
@@ -98,7 +98,7 @@ class AsyncAcks(AckPipeline):
             self._free(self._taken[0], is_intact=False)
         if self._taken is None:
             self._link = self._links.at(self._shard())
-            slot = self._link.take()
+            slot = self._link.take(writes=True)
             self._link.internal.add(slot.number)
             self._taken = slot, self._links.start(self._read_all(slot))
         (slot, reading), link, limit_s = self._taken, self._link, self._client._timeout_s
@@ -141,7 +141,6 @@ class AsyncAcks(AckPipeline):
         self._taken = None
         self._link.internal.discard(slot.number)
         if is_intact:
-            slot.used = session_clock()
             self._link.give_back(slot)
         else:
             self._link.discard(slot)

@@ -21,7 +21,8 @@ from raftnet.client.calls.steps import (
 )
 from raftnet.client.core.exchange import Read
 from raftnet.client.core.nodes import Nodes
-from raftnet.errors import RaftnetError
+from raftnet.client.core.replacement import fallback_of
+from raftnet.errors import RaftnetError, RefusedError
 
 
 class Links:
@@ -68,7 +69,7 @@ class Links:
             return await asyncio.sleep(request.wait_s)
         self.home.check_owner()     # a forked child that runs its parent's loop renews nothing
         link = self.at(request.nodes or self.home.nodes)
-        slot = link.take()
+        slot = link.take(writes=isinstance(request, Command))
         link.internal.add(slot.number)
         try:
             if isinstance(request, Question):
@@ -80,11 +81,14 @@ class Links:
                 slot.session.submit(request.command)
                 await link.begin(slot, slot.session, limit_s)
                 found = result_of(request, slot.reply())
-        except BaseException:
-            link.discard(slot)
-            raise
-        finally:
+        except BaseException as error:
+            can_fall_back = isinstance(error, RefusedError) and fallback_of(slot.session)
             link.internal.discard(slot.number)
+            link.discard(slot)
+            if can_fall_back:
+                return await self._run(request, limit_s)
+            raise
+        link.internal.discard(slot.number)
         link.give_back(slot)
         return found
 

@@ -17,7 +17,6 @@ from raftnet.client.aio.link import AsyncLink
 from raftnet.client.aio.links import Links
 from raftnet.client.aio.slots import CallSlot
 from raftnet.client.base import ClientBase
-from raftnet.client.blocking import pool
 from raftnet.client.blocking.stopping import END_S
 from raftnet.client.calls.state import CallerState, ClientState
 from raftnet.client.calls.steps import (
@@ -37,6 +36,7 @@ from raftnet.client.core.clocks import clock, session_clock
 from raftnet.client.core.exchange import NextChange, Read
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.process import this_process
+from raftnet.client.core.replacement import SESSION_IDLE_S, fallback_of
 from raftnet.client.core.resume import Resume, Resumed
 from raftnet.client.values.times import Time
 from raftnet.errors import MalformedError, NoAnswerError, RaftnetError, RefusedError
@@ -205,7 +205,7 @@ class AsyncRunner(ClientBase):
             session = slot.session
             caller.newest = session.session, session.next_sequence - 1, marked, sent
         else:
-            slot = link.take()
+            slot = link.take(writes=True)
             if client_state.resumed:
                 resumed = self._resume(link, slot, marked)
                 sent = sent if resumed is None else resumed.sent
@@ -235,6 +235,8 @@ class AsyncRunner(ClientBase):
                 link.discard(slot)
             else:                           # the error was the answer: the session is intact
                 link.give_back(slot)
+            if fallback_of(session) is not None:
+                return await self._send(request)
             if nodes is None and isinstance(error, RefusedError) and (
                     self._routes.should_follow(error)):
                 return await self._route_command(
@@ -243,7 +245,8 @@ class AsyncRunner(ClientBase):
         except BaseException:
             cancelled.abandon(slot, future)
             raise
-        slot.used = session_clock()
+        if wait_s > 0:                      # the session was in use until now
+            slot.used = session_clock()
         link.give_back(slot)
         return found
 
@@ -359,7 +362,7 @@ def _end_sessions(link: AsyncLink, limit_s: float) -> "list[asyncio.Future[CallS
     for slot in link.used_sessions():
         slot.session.submit(commands.encode_close())
         futures.append(link.begin(slot, slot.session, limit_s))
-    for session in link.slot_sessions.closing(pool.SESSION_IDLE_S):
+    for session in link.slot_sessions.closing(SESSION_IDLE_S):
         slot = link.take()
         session.reconnect(slot.ids)
         futures.append(link.begin(slot, session, limit_s))

@@ -3,12 +3,17 @@
 import asyncio
 import itertools
 
-from raftnet.client.blocking import pool
 from raftnet.client.calls.steps import Command
 from raftnet.client.core.clocks import session_clock
 from raftnet.client.core.exchange import Exchange
 from raftnet.client.core.leadersearch import FailureState
 from raftnet.client.core.nodes import Nodes
+from raftnet.client.core.replacement import (
+    PAUSE_S,
+    SESSION_IDLE_S,
+    fallback_of,
+    session_after,
+)
 from raftnet.client.core.session import ClientSession, new_session
 from raftnet.client.core.slotsessions import SlotSessions
 from raftnet.wire.requests import Reply
@@ -36,6 +41,7 @@ class CallSlot:
         "trouble",
         "used",
         "waits",
+        "written",
     )
 
     def __init__(self, number: int, nodes: Nodes) -> None:
@@ -44,6 +50,7 @@ class CallSlot:
         self.ids = itertools.count(number, SLOTS_MAX)
         self.session: ClientSession = new_session(nodes.shard, self.ids)
         self.used = session_clock()             # when the session was last used
+        self.written = self.used                # when its latest write began
         self.exchange: Exchange = self.session
         self.request: Command | None = None     # the command in flight
         self.future: asyncio.Future[CallSlot] | None = None
@@ -87,14 +94,18 @@ class SlotPool:
         self._numbers = itertools.count(1)
         self._free: list[CallSlot] = []             # most recently used last
 
-    def take(self) -> CallSlot:
-        """Return a free slot, or a new one."""
+    def take(self, writes: bool = False) -> CallSlot:
+        """Return a free slot, or a new one. Only a call that `writes` may use its session."""
         if not self._free:
             return CallSlot(next(self._numbers), self.nodes)
         slot = self._free.pop()
         slot.future = None          # that of its last call
-        if session_clock() - slot.used >= pool.SESSION_IDLE_S:
-            slot.new_session()
+        if writes:
+            now = session_clock()
+            if now - slot.written >= PAUSE_S or not slot.session.acknowledged:
+                slot.session = session_after(slot.session, now - slot.used, self.nodes.shard,
+                                             slot.ids)
+            slot.used = slot.written = now
         return slot
 
     def give_back(self, slot: CallSlot) -> None:
@@ -105,8 +116,13 @@ class SlotPool:
         self._free.append(slot)
 
     def discard(self, slot: CallSlot) -> None:
-        """Free a slot whose session may still get answers, by replacing the session."""
-        slot.new_session()
+        """Free a slot whose session may still get answers, by replacing the session. If the
+        cluster had no room for that session, the next call continues the previous one."""
+        fallback = fallback_of(slot.session)
+        if fallback is None:
+            slot.new_session()
+        else:
+            slot.session = fallback
         self.give_back(slot)
 
     def used_sessions(self) -> list[CallSlot]:
@@ -114,7 +130,7 @@ class SlotPool:
         old, self._free = self._free, []
         now = session_clock()
         return [slot for slot in old
-                if slot.session.acknowledged and now - slot.used < pool.SESSION_IDLE_S]
+                if slot.session.acknowledged and now - slot.used < SESSION_IDLE_S]
 
     def leave_sessions(self) -> None:
         """Replace the sessions of the free slots, so that closing the client leaves them open."""

@@ -9,10 +9,10 @@ import asyncio
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Iterator
 
 from raftnet.client.aio.runner import AsyncRunner
-from raftnet.client.blocking import pool
 from raftnet.client.blocking.stream import reply_ids
 from raftnet.client.core.clocks import session_clock
 from raftnet.client.core.nodes import Nodes
+from raftnet.client.core.replacement import SESSION_IDLE_S
 from raftnet.client.values.checks import message_data
 from raftnet.errors import RaftnetError, RefusedError
 from raftnet.wire.slots import slot_of
@@ -39,7 +39,7 @@ class AsyncStream:
         self._links = client._for_this_loop
         self._connect(await client._route(client._router().owner(self._home)))
         session = self._session = self._link.slot_sessions.take(self._home, self._slot.ids,
-                                                                pool.SESSION_IDLE_S)
+                                                                SESSION_IDLE_S)
         unsettled.append(self.settle)
         try:
             async for message in _each(messages):

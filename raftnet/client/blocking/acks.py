@@ -163,13 +163,14 @@ class BlockingAcks(AckPipeline):
     def _channel(self) -> Channel:
         if self._taken is None:
             pool = self._client._pool_of(self._shard())
-            self._taken = pool, pool.take()
+            self._taken = pool, pool.take(writes=True)
         return self._taken[1]
 
     def _discard(self, was_interrupted: bool = False) -> None:
         taken, self._taken = self._taken, None
         if taken is not None:
-            taken[1].link.close()
+            pool, channel = taken
+            pool.discard(channel)
         self._forget_session(was_interrupted)
         if not self:
             self._unregister()

@@ -15,12 +15,17 @@ from collections import deque
 from raftnet.client.blocking.link import Link
 from raftnet.client.core.clocks import clock, session_clock
 from raftnet.client.core.process import this_process
+from raftnet.client.core.replacement import (
+    PAUSE_S,
+    SESSION_IDLE_S,
+    fallback_of,
+    session_after,
+)
 from raftnet.client.core.session import ClientSession, new_session
 from raftnet.client.core.slotsessions import SlotSessions
 from raftnet.errors import RaftnetError
 from raftnet.wire import commands
 
-SESSION_IDLE_S = 300.0      # a session idle for longer is replaced; nodes expire it after 600
 CHANNELS_KEPT = 8           # further channels are closed after CHANNEL_IDLE_S without use
 CHANNEL_IDLE_S = 60.0
 END_S = 1.0                 # the time limit for closing one channel
@@ -29,13 +34,14 @@ END_S = 1.0                 # the time limit for closing one channel
 class Channel:
     """A link to the leader, and a session with no unanswered request between calls."""
 
-    __slots__ = ("link", "session", "session_used", "used")
+    __slots__ = ("link", "session", "session_used", "used", "written")
 
     def __init__(self, link: Link, session: ClientSession, used: float):
         self.link = link
         self.session = session
         self.used = used            # session_clock() when it was last taken or returned
         self.session_used = used    # when it was last returned after using the session
+        self.written = used         # when its latest write began
 
     def end(self, deadline: float, wait: bool = True, others: SlotSessions | None = None) -> None:
         """Close the session, if connected, and the connection. `wait` waits for the node's answer.
@@ -71,8 +77,9 @@ class Pool:
         self.slot_sessions = SlotSessions()
         self._process = this_process()      # set last, because other threads may be taking channels
 
-    def take(self) -> Channel:
-        """Return a channel for one call, creating one if none is idle."""
+    def take(self, writes: bool = False) -> Channel:
+        """Return a channel for one call, creating one if none is idle. Only a call that `writes`
+        may use the channel's session."""
         if self._process != this_process():
             self._start_empty()
         free = self._free
@@ -82,9 +89,12 @@ class Pool:
             channel = free.pop()
         except IndexError:
             return Channel(self._link.sibling(), self.new_session(), session_clock())
-        channel.used = session_clock()
-        if channel.used - channel.session_used >= SESSION_IDLE_S:
-            channel.session = self.new_session()
+        now = channel.used = session_clock()
+        if writes:
+            if now - channel.written >= PAUSE_S or not channel.session.acknowledged:
+                channel.session = session_after(channel.session, now - channel.session_used,
+                                                self._link.nodes.shard, self._request_ids)
+            channel.written = now
         return channel
 
     def new_session(self) -> ClientSession:
@@ -102,6 +112,15 @@ class Pool:
         self._free.append(channel)
         if self._closed:
             self.close(clock() + END_S)
+
+    def discard(self, channel: Channel) -> None:
+        """Close a channel whose session has unanswered requests. If the cluster had no room for
+        that session, the next call continues the previous one."""
+        channel.link.close()
+        fallback = fallback_of(channel.session)
+        if fallback is not None:
+            channel.session = fallback
+            self.give_back(channel)
 
     def leave_sessions(self) -> None:
         """Abandon the sessions used so far, so that their replies are kept until they expire."""

@@ -33,6 +33,7 @@ from raftnet.client.core.clocks import clock
 from raftnet.client.core.exchange import NextChange, Read
 from raftnet.client.core.networkerrors import is_foreign
 from raftnet.client.core.nodes import Nodes
+from raftnet.client.core.replacement import fallback_of
 from raftnet.client.core.resume import Resume
 from raftnet.client.core.session import ClientSession
 from raftnet.client.values.times import Time
@@ -149,7 +150,7 @@ class Runner(ClientBase):
             marked = command
         taken = (client_state.take_resumed(marked, self._request_ids) if client_state.resumed
                  else None)
-        channel = pool.take()
+        channel = pool.take(writes=True)
         if taken is None:
             resumed, sent = None, time.time()
         else:
@@ -164,7 +165,7 @@ class Runner(ClientBase):
                 if wait_s > 0:
                     session.submit(command)
                     self._wait(channel, session, deadline, stop)
-                elif resumed is None:
+                elif resumed is None and session.acknowledged:      # else a CLOSE may be due
                     reply = self._send_single(channel, command, deadline)
                 else:
                     session.submit(command)
@@ -174,9 +175,11 @@ class Runner(ClientBase):
             found = result_of(request, reply or session.take_answers()[0])
         except RefusedError as error:
             if session.unanswered:
-                channel.link.close()
+                pool.discard(channel)
             else:                       # the refusal was the reply, so the session is fine
                 pool.give_back(channel)
+            if fallback_of(session) is not None:
+                return self._send(request, stop)
             if nodes is None and self._routes.should_follow(error):
                 return self._route(shortened(request, deadline - self._timeout_s), stop, error,
                                    resumed is not None)

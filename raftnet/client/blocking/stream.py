@@ -11,11 +11,12 @@ import threading
 from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple
 
-from raftnet.client.blocking import pool
 from raftnet.client.blocking.runner import Runner
 from raftnet.client.core.clocks import clock, session_clock
 from raftnet.client.core.exchange import EarlierRequest
 from raftnet.client.core.nodes import Nodes
+from raftnet.client.core.process import this_process
+from raftnet.client.core.replacement import SESSION_IDLE_S
 from raftnet.client.values.checks import message_data
 from raftnet.client.values.messages import read_ids
 from raftnet.client.values.statuses import check_status
@@ -57,7 +58,7 @@ class Stream:
         client = self._client
         self._connect(client._perform(client._router().owner(self._slot)))
         self._session = session = self._pool.slot_sessions.take(self._slot, client._request_ids,
-                                                                pool.SESSION_IDLE_S)
+                                                                SESSION_IDLE_S)
         self._used = 0.0
         self._unsettled.append(self._settle)
         try:
@@ -76,7 +77,8 @@ class Stream:
                 for reply in answers:
                     yield from reply_ids(reply, self._refusals)
             yield from self._drain()
-            self._pool.slot_sessions.give_back(self._slot, session, self._used)
+            if self._channel.link.process == this_process():
+                self._pool.slot_sessions.give_back(self._slot, session, self._used)
         finally:
             # The requests in flight continue, and the next user of the link ignores their answers.
             self._unsettled.remove(self._settle)

@@ -3,7 +3,7 @@
 A connection, a session, a lock and a lease belong to one process. Their owner stores
 `this_process()`, and compares it before each use.
 
-A restored image of a process has the identity of the original. renewal.py deals with that case.
+A restored image of a process has the identity of the original. replacement.py has its rules.
 """
 
 import os

@@ -4,10 +4,12 @@ A stream has many requests in flight, so its session must move with its queue. T
 list operations are atomic.
 """
 
+import math
 import os
 from collections.abc import Iterator
 
 from raftnet.client.core.clocks import session_clock
+from raftnet.client.core.replacement import PAUSE_S, SESSION_IDLE_S, ReplacingSession
 from raftnet.client.core.session import ClientSession, Refusal
 from raftnet.errors import ErrorCode
 from raftnet.wire import commands
@@ -16,38 +18,68 @@ from raftnet.wire.requests import REQUEST_HEAD_BYTES, SESSION_BYTES
 from raftnet.wire.slots import HOME_BYTES, slot_session
 
 
-class StreamSession(ClientSession):
-    """A session of one slot. The slot's owner may no longer know it: the session has expired, or
-    its shard was lost or restored. Commands that were certainly not executed are then sent again
-    under a new id."""
+class StreamSession(ReplacingSession):
+    """A session of one slot, which continues under a new id after a pause (replacement.py).
+
+    It does so too if the slot's owner no longer knows it: the session has expired, or its shard was
+    lost or restored. Commands that were certainly not executed are then sent again."""
 
     def __init__(self, slot: int, request_ids: Iterator[int]) -> None:
-        super().__init__(slot_session(slot, os.urandom(SESSION_BYTES - HOME_BYTES)),
-                         request_ids=request_ids)
         self._slot = slot
+        self._written = -math.inf       # when new commands were last sent, by `session_clock`
+        super().__init__(self._new_id(), request_ids, old=None)
+
+    def output(self, now: float) -> bytes:
+        """Return the frames to send now."""
+        if self._waiting:
+            pause_s = now - self._written
+            self._written = now
+            if pause_s >= PAUSE_S and not self._frames:
+                old = None
+                if self.acknowledged and pause_s < SESSION_IDLE_S:
+                    old = self.plain_copy()
+                self._continue_in(ClientSession(self._new_id()), old)
+        return super().output(now)
 
     def receive(self, kind: int, request_id: int, body: bytes) -> Refusal | None:
         """Take one frame from the node. Returns BUSY if the commands have to be sent again."""
         refusal = super().receive(kind, request_id, body)
-        if not (refusal and refusal.code == ErrorCode.SESSION_EXPIRED and self.known
-                and self.acknowledged):
+        if refusal is None:
+            return None
+        if self.fallback is not None:
+            self._continue_in(self.fallback)
+        elif refusal.code == ErrorCode.SESSION_EXPIRED and self.known and self.acknowledged:
+            self._continue_in(ClientSession(self._new_id()))
+        else:
             return refusal
+        return refusal._replace(code=ErrorCode.BUSY)
+
+    def plain_copy(self) -> ClientSession:
+        """Return a session that continues after the last answer, and never changes its id."""
+        return ClientSession(self.session, self.lowest_unanswered, self._request_ids)
+
+    def _new_id(self) -> bytes:
+        return slot_session(self._slot, os.urandom(SESSION_BYTES - HOME_BYTES))
+
+    def _continue_in(self, other: ClientSession, old: ClientSession | None = None) -> None:
+        """Take the id and the position of `other`, and send the unanswered commands from there."""
         packed = [encode_counted(command) for frame in self._frames
                   for command in commands.split_commands(frame.body, REQUEST_HEAD_BYTES)]
         unanswered, answers = packed + self._waiting, self._answers
-        StreamSession.__init__(self, self._slot, self._request_ids)
+        ReplacingSession.__init__(self, other.session, self._request_ids, old)
+        self.next_sequence = other.next_sequence
+        self.acknowledged = other.acknowledged
         self._answers = answers
         self.submit_many(unanswered)
-        return refusal._replace(code=ErrorCode.BUSY)
 
 
 class SlotSessions:
     """Sessions without unanswered requests. One that was idle for `idle_s` is not used again."""
 
     def __init__(self) -> None:
-        self._idle: dict[int, list[tuple[ClientSession, float]]] = {}
+        self._idle: dict[int, list[tuple[StreamSession, float]]] = {}
 
-    def take(self, slot: int, request_ids: Iterator[int], idle_s: float) -> ClientSession:
+    def take(self, slot: int, request_ids: Iterator[int], idle_s: float) -> StreamSession:
         """Return an idle session of the slot, or a new one."""
         while True:
             try:
@@ -58,7 +90,7 @@ class SlotSessions:
                 session.reconnect(request_ids)
                 return session
 
-    def give_back(self, slot: int, session: ClientSession, used: float) -> None:
+    def give_back(self, slot: int, session: StreamSession, used: float) -> None:
         """Keep a session that was last used at this time of `session_clock`."""
         if session.acknowledged:
             self._idle.setdefault(slot, []).append((session, used))
@@ -66,7 +98,7 @@ class SlotSessions:
     def closing(self, idle_s: float) -> list[ClientSession]:
         """Forget all sessions. Returns those that the cluster still has, with a CLOSE submitted."""
         idle, self._idle, now = self._idle, {}, session_clock()
-        sessions = [session for some in list(idle.values()) for session, used in some
+        sessions = [session.plain_copy() for some in list(idle.values()) for session, used in some
                     if now - used < idle_s]
         for session in sessions:
             session.submit(commands.encode_close())

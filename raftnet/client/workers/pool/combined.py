@@ -12,7 +12,6 @@ from typing import NamedTuple
 
 from raftnet.client.aio.runner import AsyncRunner
 from raftnet.client.calls.steps import OPERATION_AT, Resumes
-from raftnet.client.core.clocks import session_clock
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.session import FRAME_COMMAND_BYTES_MAX, FRAME_COMMANDS_MAX
 from raftnet.errors import MalformedError, NoAnswerError
@@ -61,7 +60,7 @@ class Combined(NamedTuple):
                     resumes: Resumes) -> list[Result]:
         """Send commands to one shard. `resumes` decides whether to keep waiting after a timeout."""
         link = runner._for_this_loop.at(nodes)
-        slot = link.take()      # holds a session, which is ours until we give it back
+        slot = link.take(writes=True)       # holds a session, which is ours until we give it back
         session = slot.session
         session.submit_many(commands)
         try:
@@ -81,6 +80,5 @@ class Combined(NamedTuple):
             else:
                 link.give_back(slot)
             raise
-        slot.used = session_clock()
         link.give_back(slot)
         return results
