@@ -36,6 +36,7 @@ if TYPE_CHECKING:
     from raftnet.security.tls import Tls
 
 READ_BYTES = 256 * 1024
+_FIRST_READ_BYTES = 8 * 1024        # until a read needs more: each running call has a connection
 _ENCRYPT_BYTES = 64 * 1024          # a large send is encrypted in pieces of this size
 _TCP_THIN_LINEAR_TIMEOUTS = 16      # linux/tcp.h: what is lost again is not sent ever later
 _POLL_MS_MAX = 2**31 - 1
@@ -115,7 +116,7 @@ class Connection:
         self._record_bytes = 0          # received of a TLS record that is not complete
         self._reader = FrameReader()
         # Kept: the memory of a recv of that size would be mapped and unmapped by each.
-        self._read_buffer = memoryview(bytearray(READ_BYTES))
+        self._read_buffer = memoryview(bytearray(_FIRST_READ_BYTES))
         self._early: list[tuple[int, int, bytes]] = []  # frames that came with the greeting
         self._wakes: list[socket.socket] = []           # see `woken_by`
         tls = authentication.start_tls(endpoint)
@@ -223,7 +224,14 @@ class Connection:
             return b""
         if not size:
             raise ConnectionResetError(f"{self.address} closed the connection")
-        return bytes(self._read_buffer[:size])
+        return self._received(size)
+
+    def _received(self, size: int) -> bytes:
+        """Return the bytes that were just read, and enlarge the buffer if they filled it."""
+        data = bytes(self._read_buffer[:size])
+        if size == _FIRST_READ_BYTES == len(self._read_buffer):
+            self._read_buffer = memoryview(bytearray(READ_BYTES))
+        return data
 
     def _decrypt(self, data: bytes) -> bytes:
         plain = self._tls.decrypt(data)
@@ -236,7 +244,7 @@ class Connection:
         if self._early or self._reader.held or not self._is_ready(seconds):
             return b""
         try:
-            data = bytes(self._read_buffer[:self._socket.recv_into(self._read_buffer)])
+            data = self._received(self._socket.recv_into(self._read_buffer))
         except BlockingIOError:         # what made it ready was no data
             return b""
         return data if self._tls is None else self._decrypt(data)
