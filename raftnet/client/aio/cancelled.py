@@ -67,6 +67,8 @@ class CancelledCalls:
             self._link.discard(slot)
         elif slot.request is not None:
             self._park(slot)
+        elif slot.number not in self._link.in_flight:   # it failed just after it was cancelled
+            self._link.discard(slot)
 
     def _park(self, slot: CallSlot) -> None:
         self.parked[slot.number] = _Parked(slot, clock() + self.park_s)
@@ -206,6 +208,7 @@ class CancelledCalls:
 
     def end_calls(self) -> None:
         """Fail the program's calls in flight. Dequeues and leases among them are parked."""
+        self._link.lanes.close_for_program()
         for slot in list(self._link.in_flight.values()):
             future, exchange = slot.future, slot.exchange
             if future is None or future.done() or slot.number in self._link.internal:

@@ -15,7 +15,9 @@ from collections.abc import Callable
 from raftnet.client.aio.connection import AsyncConnection, ask_node, ask_on, dial
 from raftnet.client.aio.loopowner import LoopOwner
 from raftnet.client.aio.slots import SLOT_MASK, CallSlot, SlotPool
+from raftnet.client.aio.turns import Turns
 from raftnet.client.core.authentication import Frame, revocation
+from raftnet.client.core.bursts import WAIT_SHARE, no_turn_error
 from raftnet.client.core.clocks import clock, session_clock
 from raftnet.client.core.exchange import Exchange, Read
 from raftnet.client.core.leadersearch import FailureState, LeaderSearch, permanent_error
@@ -91,6 +93,14 @@ class AsyncLink(LoopOwner, SlotPool):
         return f"a reply from {self._connection.address}"
 
     # --- calls
+
+    async def wait_for_turn(self, turns: Turns, limit_s: float, weight: int = 1) -> float:
+        """Wait after `turns.take` has failed, and return how long that took. Raises NoAnswerError
+        if too little of the call's time limit would be left."""
+        began = clock()
+        if not await turns.wait(weight, WAIT_SHARE * (limit_s + self.nodes.timeouts.extra_s)):
+            raise no_turn_error(self.search.trouble.problem)
+        return clock() - began
 
     def begin(self, slot: CallSlot, exchange: Exchange, limit_s: float, waits: bool = False,
               streaming: bool = False) -> "asyncio.Future[CallSlot]":
@@ -459,6 +469,8 @@ class AsyncLink(LoopOwner, SlotPool):
         if self.process != this_process():
             return
         self.is_closed = True
+        self.lanes.close_for_program()
+        self.lanes.internal.close()
         if self._search_task is not None:
             self._search_task.cancel()
         if self._timer is not None:

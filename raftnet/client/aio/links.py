@@ -69,7 +69,10 @@ class Links:
             return await asyncio.sleep(request.wait_s)
         self.home.check_owner()     # a forked child that runs its parent's loop renews nothing
         link = self.at(request.nodes or self.home.nodes)
-        slot = link.take(writes=isinstance(request, Command))
+        turns = link.lanes.internal
+        if not turns.take(1):
+            limit_s -= await link.wait_for_turn(turns, limit_s)
+        slot = link.take(writes=isinstance(request, Command), turns=turns)
         link.internal.add(slot.number)
         try:
             if isinstance(request, Question):

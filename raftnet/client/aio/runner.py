@@ -16,6 +16,7 @@ from raftnet.client.aio.connection import IdleConnections, ask_node
 from raftnet.client.aio.link import AsyncLink
 from raftnet.client.aio.links import Links
 from raftnet.client.aio.slots import CallSlot
+from raftnet.client.aio.turns import BYTES_PER_CALL, Turns
 from raftnet.client.base import ClientBase
 from raftnet.client.blocking.stopping import END_S
 from raftnet.client.calls.state import CallerState, ClientState
@@ -32,6 +33,7 @@ from raftnet.client.calls.steps import (
     result_of,
     shortened,
 )
+from raftnet.client.core.bursts import SETTLING
 from raftnet.client.core.clocks import clock, session_clock
 from raftnet.client.core.exchange import NextChange, Read
 from raftnet.client.core.nodes import Nodes
@@ -205,7 +207,12 @@ class AsyncRunner(ClientBase):
             session = slot.session
             caller.newest = session.session, session.next_sequence - 1, marked, sent
         else:
-            slot = link.take(writes=True)
+            turns, weight = _lane_of(link, request), 1 + len(command) // BYTES_PER_CALL
+            if not turns.take(weight):
+                caller.newest = None        # if it is cancelled now, there is nothing to resume
+                limit_s -= await link.wait_for_turn(turns, min(limit_s, self._timeout_s), weight)
+                sent = time.time()
+            slot = link.take(True, turns, weight)
             if client_state.resumed:
                 resumed = self._resume(link, slot, marked)
                 sent = sent if resumed is None else resumed.sent
@@ -306,7 +313,10 @@ class AsyncRunner(ClientBase):
                     if owner is None:
                         return await self._route(self._router(wait_s).question(question))
                     link = links.by_nodes.get(owner) or links.at(owner)
-            slot = link.take()
+            turns = link.lanes.reads
+            if not turns.take(1):
+                limit_s -= await link.wait_for_turn(turns, limit_s)
+            slot = link.take(turns=turns)
             exchange = Read(kind, body, reply_kind, slot.next_id(), of_leader)
             if shard is not None:
                 exchange.about = about
@@ -333,6 +343,14 @@ class AsyncRunner(ClientBase):
             reply = await ask_node(nodes.endpoint.only(nodes.way_to(address)), kind, body,
                                    reply_kind, limit_s, self._idle_connections)
         return read(caller, reply)
+
+
+def _lane_of(link: AsyncLink, request: Command) -> Turns:
+    if request.wait_s > 0:
+        return link.lanes.waits
+    if request.command[OPERATION_AT] in SETTLING:
+        return link.lanes.settling
+    return link.lanes.writes
 
 
 async def _next_change(link: AsyncLink, watch: bytes, while_value: bytes | None,

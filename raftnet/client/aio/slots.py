@@ -3,6 +3,7 @@
 import asyncio
 import itertools
 
+from raftnet.client.aio.turns import Lanes, Turns
 from raftnet.client.calls.steps import Command
 from raftnet.client.core.clocks import session_clock
 from raftnet.client.core.exchange import Exchange
@@ -39,8 +40,10 @@ class CallSlot:
         "session",
         "streaming",
         "trouble",
+        "turns",
         "used",
         "waits",
+        "weight",
         "written",
     )
 
@@ -58,6 +61,8 @@ class CallSlot:
         self.waits = False                      # the request may wait at the node
         self.streaming = False                  # the future is resolved at each answer
         self.trouble: FailureState | None = None     # refusals of this call alone
+        self.turns: Turns | None = None         # the call's turn there ends with the call
+        self.weight = 1                         # of that turn
         self._reply: Reply | None = None
 
     @property
@@ -91,15 +96,20 @@ class SlotPool:
         self.slot_sessions = SlotSessions()     # of streams; named after slots of the store
         self.nodes = nodes
         self.in_flight: dict[int, CallSlot] = {}        # by slot number
+        self.lanes = Lanes()
         self._numbers = itertools.count(1)
         self._free: list[CallSlot] = []             # most recently used last
 
-    def take(self, writes: bool = False) -> CallSlot:
-        """Return a free slot, or a new one. Only a call that `writes` may use its session."""
-        if not self._free:
-            return CallSlot(next(self._numbers), self.nodes)
-        slot = self._free.pop()
+    def take(self, writes: bool = False, turns: Turns | None = None, weight: int = 1) -> CallSlot:
+        """Return a free slot, or a new one. Only a call that `writes` may use its session. If the
+        call has taken one of these `turns`, that turn ends when the slot is given back."""
+        if self._free:
+            slot = self._free.pop()
+        else:
+            slot = CallSlot(next(self._numbers), self.nodes)
         slot.future = None          # that of its last call
+        slot.turns = turns
+        slot.weight = weight
         if writes:
             now = session_clock()
             if now - slot.written >= PAUSE_S or not slot.session.acknowledged:
@@ -114,6 +124,9 @@ class SlotPool:
         slot._reply = slot.request = slot.trouble = None
         slot.exchange = slot.session            # a Read may hold an answer of megabytes
         self._free.append(slot)
+        turns, slot.turns = slot.turns, None
+        if turns is not None:
+            turns.release(slot.weight)
 
     def discard(self, slot: CallSlot) -> None:
         """Free a slot whose session may still get answers, by replacing the session. If the

@@ -37,7 +37,12 @@ class AsyncStream:
         client, encode = self._client, self._encode
         unsettled = client._caller.unsettled
         self._links = client._for_this_loop
-        self._connect(await client._route(client._router().owner(self._home)))
+        nodes = await client._route(client._router().owner(self._home))
+        link = self._links.at(nodes)
+        turns = link.lanes.waits
+        if not turns.take(1):
+            await link.wait_for_turn(turns, client.timeout_s)
+        self._connect(nodes)
         session = self._session = self._link.slot_sessions.take(self._home, self._slot.ids,
                                                                 SESSION_IDLE_S)
         unsettled.append(self.settle)
@@ -63,6 +68,7 @@ class AsyncStream:
             self._link.slot_sessions.give_back(self._home, session, self._used)
         finally:
             # The requests in flight continue, and their answers are ignored.
+            turns.release(1)
             unsettled.remove(self.settle)
             self._link.give_back(self._slot)
 

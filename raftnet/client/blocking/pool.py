@@ -10,9 +10,12 @@ A forked child empties the pool before its first call. The sessions continue in 
 
 import contextlib
 import itertools
+import weakref
 from collections import deque
 
 from raftnet.client.blocking.link import Link
+from raftnet.client.blocking.turns import Turns
+from raftnet.client.core.bursts import WAIT_SHARE
 from raftnet.client.core.clocks import clock, session_clock
 from raftnet.client.core.process import this_process
 from raftnet.client.core.replacement import (
@@ -34,14 +37,16 @@ END_S = 1.0                 # the time limit for closing one channel
 class Channel:
     """A link to the leader, and a session with no unanswered request between calls."""
 
-    __slots__ = ("link", "session", "session_used", "used", "written")
+    __slots__ = ("__weakref__", "link", "session", "session_used", "turn", "used", "written")
 
-    def __init__(self, link: Link, session: ClientSession, used: float):
+    def __init__(self, link: Link, session: ClientSession, used: float, turns: Turns):
         self.link = link
         self.session = session
         self.used = used            # session_clock() when it was last taken or returned
         self.session_used = used    # when it was last returned after using the session
         self.written = used         # when its latest write began
+        # Stands for its call in `turns`. The turn ends even if an interrupt loses the channel.
+        self.turn = weakref.ref(self, turns.running.discard)
 
     def end(self, deadline: float, wait: bool = True, others: SlotSessions | None = None) -> None:
         """Close the session, if connected, and the connection. `wait` waits for the node's answer.
@@ -75,6 +80,7 @@ class Pool:
         """Start without channels or sessions, at creation and again in a forked child."""
         self._free: deque[Channel] = deque()        # the most recently used is on the right
         self.slot_sessions = SlotSessions()
+        self._turns = Turns()
         self._process = this_process()      # set last, because other threads may be taking channels
 
     def take(self, writes: bool = False) -> Channel:
@@ -82,13 +88,30 @@ class Pool:
         may use the channel's session."""
         if self._process != this_process():
             self._start_empty()
+        return self._take(writes)
+
+    def take_in_turn(self, writes: bool, limit_s: float) -> Channel:
+        """Like `take`, for a short call with this time limit. In a burst, it waits for its turn."""
+        if self._process != this_process():
+            self._start_empty()
+        turns = self._turns
+        if turns.is_crowded():
+            with turns.waiting(WAIT_SHARE * (limit_s + self._link.timeouts.extra_s)):
+                channel = self._take(writes)
+                turns.running.add(channel.turn)
+        else:
+            channel = self._take(writes)
+            turns.running.add(channel.turn)
+        return channel
+
+    def _take(self, writes: bool) -> Channel:
         free = self._free
         if len(free) > CHANNELS_KEPT:
             self._end_idle()
         try:
             channel = free.pop()
         except IndexError:
-            return Channel(self._link.sibling(), self.new_session(), session_clock())
+            return Channel(self._link.sibling(), self.new_session(), session_clock(), self._turns)
         now = channel.used = session_clock()
         if writes:
             if now - channel.written >= PAUSE_S or not channel.session.acknowledged:
@@ -109,14 +132,16 @@ class Pool:
         channel.used = session_clock()
         if in_session:
             channel.session_used = channel.used
+        self._turns.end(channel.turn)
         self._free.append(channel)
         if self._closed:
             self.close(clock() + END_S)
 
     def discard(self, channel: Channel) -> None:
-        """Close a channel whose session has unanswered requests. If the cluster had no room for
-        that session, the next call continues the previous one."""
+        """Close the channel of a call that has failed. If the cluster had no room for its session,
+        the next call continues the previous session."""
         channel.link.close()
+        self._turns.end(channel.turn)
         fallback = fallback_of(channel.session)
         if fallback is not None:
             channel.session = fallback

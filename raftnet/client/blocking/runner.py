@@ -1,8 +1,8 @@
 """Runner: executes the operations of calls/ for the blocking client.
 
-Rules: each call has its own channel (pool.py), so calls never wait for each other, in any number of
-threads or forked processes. core/session.py decides what a retry may repeat, and link.py where to
-send it.
+Rules: each call has its own channel (pool.py), in any number of threads or forked processes. Calls
+wait for each other only in a burst (turns.py). core/session.py decides what a retry may repeat, and
+link.py where to send it.
 """
 
 import functools
@@ -29,6 +29,7 @@ from raftnet.client.calls.steps import (
     result_of,
     shortened,
 )
+from raftnet.client.core.bursts import SETTLING
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.exchange import NextChange, Read
 from raftnet.client.core.networkerrors import is_foreign
@@ -53,6 +54,7 @@ class _ThreadState(CallerState):
         super().__init__(client_state)
         # Called before the thread's next request: for running streams, and for acknowledgements.
         self.unsettled: list[Callable[[], None]] = []
+        self.is_urgent = False      # its commands do not wait for a turn
 
 
 @functools.cache
@@ -108,9 +110,14 @@ class Runner(ClientBase):
             return end.value
 
     def _perform_within(self, operation: Any, limit_s: float) -> Any:
-        """Run an operation with `limit_s` for each command, if the client's limit is longer."""
+        """Run an operation with `limit_s` for each command, if the client's limit is longer. This
+        is for the library's own commands, such as renewals, which never wait behind a burst."""
         wait_s = min(0.0, limit_s - self._timeout_s)
-        return self._perform(operation, lambda sent: self._send(sent._replace(wait_s=wait_s)))
+        try:
+            self._caller.is_urgent = True
+            return self._perform(operation, lambda sent: self._send(sent._replace(wait_s=wait_s)))
+        finally:
+            self._caller.is_urgent = False
 
     def _iterate(self, operation: Any, stop: Stop | None = None) -> Iterator[Any]:
         """Yield the operation's items as they arrive. `stop` ends its waits."""
@@ -150,7 +157,13 @@ class Runner(ClientBase):
             marked = command
         taken = (client_state.take_resumed(marked, self._request_ids) if client_state.resumed
                  else None)
-        channel = pool.take(writes=True)
+        limit_s = wait_s + self._timeout_s
+        deadline = clock() + limit_s
+        if wait_s > 0 or taken or caller.is_urgent or command[OPERATION_AT] in SETTLING:
+            channel = pool.take(writes=True)
+        else:
+            caller.newest = None            # if its turn never comes, there is nothing to resume
+            channel = pool.take_in_turn(True, limit_s)
         if taken is None:
             resumed, sent = None, time.time()
         else:
@@ -159,7 +172,6 @@ class Runner(ClientBase):
         session = channel.session
         caller.newest = session.session, session.next_sequence, marked, sent
         try:
-            deadline = clock() + wait_s + self._timeout_s
             reply = None
             try:
                 if wait_s > 0:
@@ -186,12 +198,12 @@ class Runner(ClientBase):
             raise
         except MalformedError as error:
             # the session is not used again: the next request would acknowledge that reply
-            channel.link.close()
+            pool.discard(channel)
             if resumed is None:
                 raise
             raise client_state.keep_resumed(resumed, error) from error
         except BaseException:
-            channel.link.close()
+            pool.discard(channel)
             raise
         pool.give_back(channel)
         return found
@@ -292,11 +304,11 @@ class Runner(ClientBase):
         if self._caller.unsettled and nodes is None:
             self._settle()
         pool = self._pool if nodes is None else self._shard_pools.get(nodes) or self._pool_of(nodes)
-        channel = pool.take()
+        channel = pool.take_in_turn(False, deadline - clock())
         try:
             self._run(channel, exchange, deadline)
         except BaseException:
-            channel.link.close()
+            pool.discard(channel)
             raise
         pool.give_back(channel, in_session=False)
 

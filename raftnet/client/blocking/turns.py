@@ -1,0 +1,54 @@
+"""Turns: limits the short calls that a blocking client has in flight (core/bursts.py).
+
+Like the pool, it has no locks, so threads that arrive at the same moment may exceed the limit a
+little. A signal handler may raise an exception on any line.
+"""
+
+import contextlib
+from collections import deque
+from collections.abc import Iterator
+
+from raftnet.client.blocking.repeating import Wakeup
+from raftnet.client.core.bursts import no_turn_error
+from raftnet.client.core.clocks import clock
+
+CALLS_MAX = 500     # each has a connection, and a process often has only 1,024 file descriptors
+
+
+class Turns:
+    """The calls in flight, and the threads that wait for one of them to end."""
+
+    def __init__(self) -> None:
+        self.running: set[object] = set()
+        self.line: deque[Wakeup] = deque()
+
+    def is_crowded(self) -> bool:
+        """Return whether a new call has to wait."""
+        return len(self.running) >= CALLS_MAX or len(self.line) > 0
+
+    @contextlib.contextmanager
+    def waiting(self, limit_s: float) -> Iterator[None]:
+        """Wait for a turn, which the block adds to `running`. Raises NoAnswerError if none comes
+        within `limit_s`."""
+        deadline = clock() + limit_s
+        wakeup = Wakeup()
+        try:
+            self.line.append(wakeup)
+            while self.line[0] is not wakeup or len(self.running) >= CALLS_MAX:
+                if not wakeup.wait(max(deadline - clock(), 0.0)):
+                    raise no_turn_error()
+            yield
+        finally:
+            with contextlib.suppress(ValueError):       # interrupted before it was in the line
+                self.line.remove(wakeup)
+            self._wake_first()
+
+    def end(self, call: object) -> None:
+        """End the turn of a call, if it has one."""
+        self.running.discard(call)
+        if self.line:
+            self._wake_first()
+
+    def _wake_first(self) -> None:
+        with contextlib.suppress(IndexError):
+            self.line[0].set()
