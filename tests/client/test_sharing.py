@@ -96,6 +96,31 @@ class ForkTest(SharingTest):
         self.assertEqual(len(list(stream)), 1)
         self.assertEqual(self.cluster.messages(b"s"), [b"a", b"b"])
 
+    def test_a_child_leaves_the_block_of_its_parents_message_without_settling_it(self):
+        def leave_block() -> bool:
+            message.__exit__(None, None, None)
+            message.__exit__(SystemExit, SystemExit(), None)
+            return True
+        (message,) = self.queue.lease(60)
+        with message:
+            self.assert_ends_well(self.child(leave_block))
+            self.assertEqual(self.queue.describe().leased, 1)
+        self.assertEqual((self.queue.describe().leased, self.cluster.messages()), (0, []))
+        self.assertFalse(message.lost)
+
+    def test_a_child_does_not_continue_its_parents_loop(self):
+        def continue_loop() -> bool:
+            with self.assertRaisesRegex(NoAnswerError, "before the fork"):
+                next(messages)
+            return True
+        self.queue.enqueue_batch(["second", "third"])
+        messages = iter(self.queue.consume(wait_s=0))
+        next(messages)
+        next(messages)              # the third message is prefetched now
+        self.assert_ends_well(self.child(continue_loop))
+        self.assertEqual(self.queue.describe().leased, 2)
+        self.assertEqual([message.text for message in messages], ["third"])
+
     def test_a_child_keeps_no_connection_of_the_parents_open(self):
         """The node must notice when the parent ends, whoever lives on."""
         readable, writable = os.pipe()

@@ -53,6 +53,17 @@ with ThreadPoolExecutor({THREADS}) as threads:
 # A new client finds the dead leader first.
 assert Client(servers).queue("done").size().messages == {THREADS}
 """
+# The owner of a lock and a lease forks a child that lives on, and dies.
+FORKING = """
+import os, sys
+client = Client(sys.argv[1])
+client.lock("report", ttl_s=1).acquire()
+messages = iter(client.queue("jobs").consume(lease_s=1))
+next(messages)
+if os.fork() == 0:
+    select.select([sys.stdin], [], [])      # lets the other green threads run
+os._exit(0)
+"""
 JOBS = """
 import asyncio, sys, time
 from concurrent.futures import ThreadPoolExecutor
@@ -101,6 +112,20 @@ class GreenThreadsTest(unittest.TestCase):
 
     def test_eventlet_patched_after_the_import(self):
         self.check(IMPORT, PATCHES["eventlet"])
+
+    def test_a_forked_child_keeps_neither_the_lock_nor_the_lease_of_its_dead_parent(self):
+        with LocalCluster(1) as cluster, Client(cluster.start().addresses) as client:
+            jobs = client.queue("jobs")
+            for name, patch in PATCHES.items():
+                jobs.enqueue(name)
+                program = "\n".join((patch, "import select", IMPORT, FORKING))
+                with self.subTest(name), subprocess.Popen(
+                        [sys.executable, "-W", "ignore", "-c", program, cluster.addresses[0]],
+                        stdin=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as owner:
+                    self.assertEqual(owner.wait(120), 0)
+                    with client.lock("report", wait_s=30):
+                        self.assertEqual(jobs.dequeue(wait_s=30).text, name)
+                    self.assertNotIn("Traceback", owner.communicate(timeout=120)[1])
 
     def test_tls(self):
         for name, patch in PATCHES.items():
