@@ -68,6 +68,12 @@ class AsyncCase(unittest.IsolatedAsyncioTestCase):
             for message in then:
                 self.cluster.apply(_enqueue(message))
 
+    def assert_few_timers(self) -> None:
+        loop = asyncio.get_running_loop()
+        if isinstance(loop, asyncio.BaseEventLoop):     # uvloop does not show its timers
+            timers = [timer for timer in loop._scheduled if not timer.cancelled()]
+            self.assertLess(len(timers), 5)
+
     async def put(self, *texts: str) -> None:
         """By another client."""
         async with self.new_client() as other:
@@ -290,12 +296,10 @@ class SharedTest(AsyncCase):
     async def test_very_many_wait_at_the_cost_of_one(self) -> None:
         self.enterContext(mock.patch.object(timeouts, "ANSWER_S_MIN", LIMIT_S))     # a busy node
         await self.queue.enqueue("x")
-        loop = asyncio.get_running_loop()
         tasks = [asyncio.ensure_future(self.client.queue(f"q{number}").dequeue(wait_s=60))
                  for number in range(300)]
         await self.until(lambda: len(self.cluster.waits()) == 300)
-        timers = [timer for timer in loop._scheduled if not timer.cancelled()]
-        self.assertLess(len(timers), 5)
+        self.assert_few_timers()
         self.assertLess(len(asyncio.all_tasks()), 305)
         self.assertEqual(len(self.leader.connections), 1)
         await asyncio.gather(*[self.client.queue(f"q{number}").enqueue(str(number))
@@ -340,6 +344,19 @@ class SharedTest(AsyncCase):
             async with self.client.watch(prefix="") as events:
                 self.assertEqual([(await anext(events)).version for _ in range(2)], [1, 2])
         self.assertEqual(asked, [0, 5])
+
+    async def test_a_watch_gets_an_error_that_comes_between_two_waits(self) -> None:
+        def answer(body: bytes) -> tuple[int, bytes]:
+            index = watches.decode_watch(body).from_index + 1
+            change = Change(int(EventType.PUT), b"k", index, index, b"v")
+            return Kind.WATCH_EVENT, watches.encode_watch_event(index, [change])
+        self.leader.handlers[Kind.WATCH] = answer
+        async with self.client.watch(key="k") as events:
+            await anext(events)
+            self.client._links.home._refuse_all(RefusedError(ErrorCode.TOO_LARGE, "refused"))
+            with self.assertRaisesRegex(RefusedError, "refused"):
+                await events.take(LIMIT_S)
+            self.assertEqual((await events.take(LIMIT_S)).version, 2)
 
     async def test_what_is_rare_runs_in_a_thread(self) -> None:
         self.leader.handlers[Kind.CHANGE] = lambda _: Refuse(ErrorCode.NOT_A_MEMBER)

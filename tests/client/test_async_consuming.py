@@ -124,9 +124,7 @@ class LeavingTest(AsyncCase):
                 return message.text
         tasks = [asyncio.ensure_future(take(f"q{number}")) for number in range(50)]
         await self.until(lambda: len(self.cluster.waits()) == 50)
-        timers = [timer for timer in asyncio.get_running_loop()._scheduled
-                  if not timer.cancelled()]
-        self.assertLess(len(timers), 5)
+        self.assert_few_timers()
         self.assertLess(len(asyncio.all_tasks()), 55)
         await asyncio.gather(*[self.client.queue(f"q{number}").enqueue(str(number))
                                for number in range(50)])
