@@ -20,11 +20,47 @@ def sample(message=None):
 
 sample()
 """
+ENGINES = """
+import os, sqlalchemy
+
+engines = [sqlalchemy.create_engine(url) for url in os.environ["URLS"].split()]
+
+def query(message=None):
+    for engine in engines:
+        with engine.connect() as connection:
+            connection.exec_driver_sql("select 1")
+
+def dispose():
+    for engine in engines:
+        engine.dispose(close=False)
+
+query()
+if os.environ["REMEDY"]:
+    os.register_at_fork(after_in_child=dispose)
+"""
 
 
 class PreloadingTest(ProjectCase):
+    @classmethod
+    def setUpClass(cls):
+        super().setUpClass()
+        cls.host, _ = cls.enterClassContext(postgres.running())
+
+    def test_used_engines_get_a_warning_whose_advice_works(self):
+        self.write("engines.py", ENGINES)
+        urls = ["sqlite:///shop.db"]
+        for driver in "psycopg", "psycopg2":
+            urls.append(f"postgresql+{driver}://{postgres.USER}@/postgres?host={self.host}")
+
+        def log_with(remedy):
+            return self.python(*WORK, "engines:query", "-q", "empty", "--preload", "--processes=1",
+                               "--burst", URLS=" ".join(urls), REMEDY=remedy).stderr
+
+        self.assertRegex(log_with(""), r"share the file '.*/shop.db', the connection to '.*PGSQL")
+        self.assertNotIn("WARNING", log_with("dispose"))
+
     def test_each_worker_has_its_own_connections_and_random_numbers(self):
-        host, _ = self.enterContext(postgres.running())
+        host = self.host
         database = {"ENGINE": "django.db.backends.postgresql", "NAME": "postgres",
                     "USER": postgres.USER, "HOST": host}
         databases = {"default": database, "pooled": database | {"OPTIONS": {"pool": True}}}

@@ -2,12 +2,15 @@
 
 import os
 import signal
+import socket
+import subprocess
 import sys
 import unittest
 from unittest import mock
 
 from raftnet.client import MalformedError, RaftnetError
 from raftnet.client.workers.pool import WorkerPool, forking, supervisor
+from raftnet.client.workers.pool.process import WorkerProcess
 from tests.cli.commandlines import ROOT
 from tests.workers import test_reloading
 from tests.workers.pools import LIMIT_S, PoolCase, ProgramCase, is_running
@@ -17,12 +20,78 @@ linux = unittest.skipUnless(sys.platform == "linux", "--preload and its tests ne
 
 # The job reports the value of the expression in its message.
 SHOP = """
-import atexit, logging, os, random, signal, tempfile, threading
+import atexit, logging, os, random, signal, socket, tempfile, threading
 {imports}
 def run(message):
     message.client.queue("seen").enqueue(json=eval(message.text))
 """
 PARENT = "evaluate report(message,os.getppid())"
+OPENING = """
+remote = socket.create_connection(("127.0.0.1", {port}))
+local = socket.socket(socket.AF_UNIX)
+local.connect({folder!r} + "/socket")
+table = open({folder!r} + "/table")
+socket.setdefaulttimeout(600)
+"""
+HARMLESS = """
+import logging.handlers, mmap, sys, types
+log = logging.getLogger("shop")
+log.addHandler(logging.FileHandler("log", "w"))
+log.addHandler(logging.handlers.SocketHandler(*address))
+log.handlers[1].createSocket()
+sys.stdout = open("output", "w")
+audit = open("audit", "a")
+statistics = socket.socket(type=socket.SOCK_DGRAM)
+statistics.connect(address)
+others = socket.socketpair(), os.pipe(), socket.create_server(("127.0.0.1", 0))
+with open("table") as table:
+    mapped = mmap.mmap(table.fileno(), 0, access=mmap.ACCESS_READ)
+
+class ConnectionPool(list):     # like that of redis-py, which resets itself in a new process
+    reset = list.clear
+
+sys.modules["redis.connection"] = types.SimpleNamespace(ConnectionPool=ConnectionPool)
+cache = ConnectionPool([socket.create_connection(address)])
+"""
+CLIENTS = """
+import asyncio
+from raftnet import App, Client
+client = Client({address!r})
+client.queue("ids").enqueue("")
+task = App("ids", {address!r}).task(name="task")(lambda: None)
+asyncio.run(task.aenqueue())
+"""
+REPLACING = """
+import sqlite3
+forgotten = open("forgotten", "w+")
+table = open("table")
+remote = socket.create_connection(address)
+pool = [sqlite3.connect("database")]
+pool[0].executescript("pragma journal_mode=wal; create table orders (id)")
+pool.append(pool)       # only a garbage collection frees it
+
+def replace():
+    global table, remote, pool
+    table.close()
+    table = open("table")       # with the same descriptor
+    remote = socket.create_connection(address)
+    pool = []
+
+os.register_at_fork(after_in_child=replace)
+"""
+WITHOUT_PROC = """
+import builtins
+
+def hide_proc(function):
+    def call(path, *arguments, **options):
+        if str(path).startswith("/proc/"):
+            raise FileNotFoundError(path)
+        return function(path, *arguments, **options)
+    return call
+
+os.listdir, os.readlink, builtins.open = map(hide_proc, (os.listdir, os.readlink, open))
+table = open("table")
+"""
 
 
 @linux
@@ -40,6 +109,11 @@ class PreloadCase(ProgramCase):
         self.burst(*[expression] * 3, function="shop:run", max_jobs=1, **options)
         self.assertEqual(self.reasons(), {})
         return self.seen()
+
+    def exempt_imports_from_limit(self):
+        """Keep a slow machine from reaching the start limit before the test's own hang."""
+        self.enterContext(mock.patch.object(
+            forking.TemplateProcess, "start", lambda process, _: WorkerProcess.start(process)))
 
     def warnings(self):
         return [each.getMessage() for each in list(self.records) if each.levelname == "WARNING"]
@@ -90,6 +164,91 @@ class Inheritance(PreloadCase):
     def test_no_descriptor_leaks(self):
         counts = self.evaluate("", "len(os.listdir('/proc/self/fd'))")
         self.assertEqual(counts, [counts[0]] * 3)
+
+
+class SharedDescriptors(PreloadCase):
+    def setUp(self):
+        super().setUp()
+        server = self.enterContext(socket.create_server(("127.0.0.1", 0)))
+        self.port = server.getsockname()[1]
+        self.table = self.folder.resolve() / "table"
+        self.table.write_text("rows")
+
+    def run_job(self, imports, expression="0"):
+        """Return the expression's value in a worker. The imports run in the test's folder."""
+        self.write_shop(f"os.chdir({str(self.folder)!r})\naddress = '127.0.0.1', {self.port}\n"
+                        + imports)
+        self.burst(expression, function="shop:run")
+        (value,) = self.seen()
+        return value
+
+    def test_one_warning_names_each_connection_and_file_and_leaves_them_unchanged(self):
+        local = self.enterContext(socket.socket(socket.AF_UNIX))
+        local.bind(str(self.folder / "socket"))
+        local.listen()
+        self.write_shop(OPENING.format(folder=str(self.folder), port=self.port))
+        expression = "[os.get_blocking(each.fileno()) for each in (remote, local, table)]"
+        self.burst(expression, expression, function="shop:run", max_jobs=1)
+        self.assertEqual(self.seen(), [[True] * 3] * 2)
+        (warning,) = self.warnings()
+        self.assertIn(f"share the connection to 127.0.0.1:{self.port}, the connection to "
+                      f"'{self.folder}/socket', the file '{self.table}', which", warning)
+        self.assertIn("os.register_at_fork", warning)
+
+    def test_logs_and_other_harmless_descriptors_cause_none(self):
+        self.run_job(HARMLESS)
+        self.assertEqual(self.warnings(), [])
+
+    def test_an_inherited_file_causes_none(self):
+        self.write_shop("import io, sys\noriginal = os.dup(1)\nsys.stdout = io.StringIO()")
+        self.queue.enqueue("0")
+        with open(self.folder / "output", "w") as output:
+            pool = subprocess.run(
+                [sys.executable, os.path.join(ROOT, "mqclient.py"), "work", "shop:run", "-q",
+                 "jobs", "-s", self.leader.address, "--preload", "--burst", "--processes=1"],
+                cwd=self.folder, stdout=output, stderr=subprocess.PIPE, text=True,
+                timeout=LIMIT_S, check=True)
+        self.assertEqual(self.seen(), [0])
+        self.assertNotIn("--preload", pool.stderr)
+
+    def test_the_clients_of_the_import_cause_none(self):
+        self.run_job(CLIENTS.format(address=self.leader.address))
+        self.assertEqual((self.client.queue("ids").size().messages, self.warnings()), (2, []))
+
+    def test_only_what_the_fork_handlers_have_not_replaced_is_named(self):
+        self.assertEqual(self.run_job(REPLACING, "table.read()"), "rows")
+        (warning,) = self.warnings()
+        self.assertIn(f"share the file '{self.table.parent}/forgotten', which", warning)
+
+    def test_without_proc_a_file_is_named_by_its_descriptor(self):
+        descriptor = self.run_job(WITHOUT_PROC, "table.fileno()")
+        (warning,) = self.warnings()
+        self.assertIn(f"share the file with descriptor {descriptor}, which", warning)
+
+
+class Hanging(PreloadCase):
+    """The start limit ends a template that hangs after its imports."""
+
+    def check_replaced(self, last_jobs):
+        self.exempt_imports_from_limit()
+        self.queue.enqueue(PARENT)
+        self.start_pool(max_jobs=3, start_limit_s=2)
+        template = self.next_seen()
+        os.kill(template, signal.SIGSTOP)
+        self.queue.enqueue_batch([*last_jobs, PARENT])
+        self.assertNotEqual(self.next_seen(), template)
+        self.until_gone([template])
+        warning = ("the preloaded process did not answer within 2 s (the start limit), and was "
+                   "killed; replacing the workers after their jobs")
+        self.until(lambda: warning in self.warnings(), "the pool says why")
+
+    def test_when_it_should_fork(self):
+        self.check_replaced(["evaluate 1", "evaluate 2"])
+        self.assertEqual(self.reasons(), {})
+
+    def test_when_it_should_report_a_crash(self):
+        self.check_replaced(["evaluate os._exit(3)"])
+        self.assertEqual(list(self.reasons()), ["evaluate os._exit(3)"])
 
 
 class Endings(PreloadCase):
@@ -180,6 +339,15 @@ class FailingStarts(PreloadCase):
 
     def test_the_start_limit(self):
         self.check("threading.Event().wait()", RaftnetError, "start limit", start_limit_s=0.2)
+
+    def test_the_start_limit_in_a_fork_handler(self):
+        self.exempt_imports_from_limit()
+        for moment, text in (("before", "^the preloaded process did not answer within 0.2 s"),
+                             ("after_in_parent", "^the preloaded process did not answer"),
+                             ("after_in_child", "start limit")):
+            with self.subTest(moment):
+                self.check(f"os.register_at_fork({moment}=threading.Event().wait)", RaftnetError,
+                           text, start_limit_s=0.2)
 
     def test_an_open_event_loop(self):
         self.check("import asyncio\nloop = asyncio.new_event_loop()", MalformedError, "event loop")

@@ -10,12 +10,17 @@ import os
 import signal
 import socket
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import IO, Any
 
+from raftnet.client.workers.attempts import CRASH
 from raftnet.client.workers.channel import EXIT_STATUS, Forked, Startup
 from raftnet.client.workers.pool import spawning
-from raftnet.client.workers.pool.process import WorkerKilledError, WorkerProcess
+from raftnet.client.workers.pool.process import (
+    WorkerDiedError,
+    WorkerKilledError,
+    WorkerProcess,
+)
 from raftnet.errors import MalformedError
 
 _UNKNOWN_STATUS = 255       # of a worker that has outlived its template, as in multiprocessing
@@ -59,11 +64,15 @@ class _Fork:
 
 
 class TemplateProcess(WorkerProcess):
-    """The template. `on_report` gets its log records and its imports."""
+    """The template. `on_report` gets its log records and its imports. It is killed if it takes
+    longer than `limit_s` to fork a worker, or to report a worker's exit."""
 
-    def __init__(self, startup: Startup, on_report: Callable[[WorkerProcess, Any], None]) -> None:
+    def __init__(self, startup: Startup, on_report: Callable[[WorkerProcess, Any], None],
+                 limit_s: float | None) -> None:
         super().__init__(startup, jobs_max=0, on_report=self._take_report)
         self._on_other_report = on_report
+        self._limit_s = limit_s
+        self._has_hung = False
         self._forking = asyncio.Lock()
         self._answers = asyncio.Queue[Forked | None]()      # None when the socket has closed
 
@@ -73,6 +82,31 @@ class TemplateProcess(WorkerProcess):
 
     async def _create(self, worker_socket: socket.socket) -> spawning.Spawned:
         return spawning.spawn(worker_socket, spawning.TEMPLATE)
+
+    async def wait(self) -> WorkerDiedError:
+        died = await super().wait()
+        if self._has_hung:
+            return WorkerKilledError(CRASH + self._describe_hang())
+        return died
+
+    @contextlib.contextmanager
+    def expecting_answer(self) -> Iterator[None]:
+        """Kill the template if the block exceeds the limit. That ends any wait for the template."""
+        if self._limit_s is None:
+            yield
+            return
+        timer = self._loop.call_later(self._limit_s, self._kill_as_hung)
+        try:
+            yield
+        finally:
+            timer.cancel()
+
+    def _kill_as_hung(self) -> None:
+        self._has_hung = True
+        self.kill()
+
+    def _describe_hang(self) -> str:
+        return f"did not answer within {self._limit_s:g} s (the start limit), and was killed"
 
     async def fork(self, worker_socket: socket.socket) -> spawning.Spawned:
         """Return a new worker with this socket. Raises OSError or WorkerKilledError."""
@@ -90,7 +124,10 @@ class TemplateProcess(WorkerProcess):
         if not self.has_ended:
             with contextlib.suppress(ConnectionError):
                 socket.send_fds(self._socket, [b"."], descriptors)
-            answer = await self._answers.get()
+            with self.expecting_answer():
+                answer = await self._answers.get()
+        if answer is None and self._has_hung:
+            raise WorkerKilledError(f"the preloaded process {self._describe_hang()}")
         if answer is None:
             raise WorkerKilledError("the preloaded process has ended")
         if not answer.pid:
@@ -122,6 +159,10 @@ class ForkedProcess(WorkerProcess):
 
     async def _create(self, worker_socket: socket.socket) -> spawning.Spawned:
         return await self._template.fork(worker_socket)
+
+    async def _kill_and_wait(self) -> None:
+        with self._template.expecting_answer():     # only the template can report the exit status
+            await super()._kill_and_wait()
 
 
 def _pipe(closes_reader: contextlib.ExitStack,

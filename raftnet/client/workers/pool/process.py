@@ -117,9 +117,12 @@ class WorkerProcess(asyncio.BufferedProtocol):
         # A process that has closed its socket is killed unless it exits in time.
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(self._exited.wait(), _EXIT_S)
+        await self._kill_and_wait()
+        return _describe_exit(self._popen.returncode or 0)
+
+    async def _kill_and_wait(self) -> None:
         self.kill()
         await self._exited.wait()
-        return _describe_exit(self._popen.returncode or 0)
 
     def obey(self, order: Order) -> None:
         """Carry out an order of the core."""

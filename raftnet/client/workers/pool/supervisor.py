@@ -373,8 +373,11 @@ class Supervisor:
         began = clock()
         await asyncio.sleep(SLOW_START_S)
         while not process.is_described:
-            self._log.warn(f"worker process {process.pid} is still in its imports or setup after "
-                           f"{clock() - began:.0f} s; --start-limit replaces one that hangs")
+            problem = f"worker process {process.pid} is still in its imports or setup"
+            if not process.pid:
+                problem = "the preloaded process has not forked a worker"
+            self._log.warn(f"{problem} after {clock() - began:.0f} s; --start-limit replaces one "
+                           "that hangs")
             await asyncio.sleep(_SLOW_AGAIN_S)
 
     # --- the template
@@ -383,7 +386,8 @@ class Supervisor:
         """Return the template, and start one if necessary. Returns None if the pool stops first."""
         async with self._template_lock:
             if self._template is None or self._template.has_ended:
-                template = TemplateProcess(self._startup(is_first=False), self._on_report)
+                template = TemplateProcess(self._startup(is_first=False), self._on_report,
+                                           self._options.start_limit_s)
                 if not await self._make_ready(template):
                     return None
                 self._processes.remove(template)

@@ -10,6 +10,7 @@ import gc
 import importlib
 import io
 import multiprocessing.process
+import os
 import sys
 import threading
 import weakref
@@ -19,9 +20,11 @@ from typing import Any
 from raftnet.client.core.logs import warn
 from raftnet.client.workers.application import Application
 from raftnet.client.workers.functions import Function
+from raftnet.client.workers.worker import descriptors
 from raftnet.errors import MalformedError
 
 _BUFFERED_FILES = (io.TextIOWrapper, io.BufferedWriter, io.BufferedRandom)
+_NAMED_MAX = 10     # of the connections and files in a warning
 
 _template_files = weakref.WeakSet[Any]()
 _template_finalizers: list[Any] = []
@@ -30,9 +33,9 @@ _template_finalizers: list[Any] = []
 # --- in the template
 
 
-def prepare(function: Function, concurrency: int) -> None:
+def prepare(function: Function, concurrency: int, inherited: dict[int, os.stat_result]) -> None:
     """Make this process fit to be forked, after the user's code is loaded. Raises MalformedError if
-    forking is unsafe."""
+    forking is unsafe. `inherited` has the descriptors that were open before that code."""
     gc.collect()
     _refuse_event_loops()
     _import_for_jobs(function, concurrency)
@@ -43,6 +46,7 @@ def prepare(function: Function, concurrency: int) -> None:
     _template_finalizers.extend(weakref.finalize._registry)     # type: ignore[attr-defined]
     _template_files.update(_unfrozen_objects(*_BUFFERED_FILES))
     _flush(_template_files)     # otherwise each worker would write the buffered data
+    _warn_of_descriptors(inherited)
     gc.freeze()                 # otherwise a worker's garbage collection would copy all objects
 
 
@@ -100,7 +104,17 @@ def _renew_sentry_transport() -> None:
         client = sentry.Hub.current.client
     if client is not None and client.transport is not None:
         client.flush()
+        _close_sentry_connections(client.transport)
         client.transport = sentry.transport.make_transport(client.options)
+
+
+def _close_sentry_connections(transport: Any) -> None:
+    """Sentry's threads keep the old transport alive, so its connections would cause a warning."""
+    pool: Any = getattr(transport, "_pool", None)
+    if hasattr(pool, "clear"):      # of urllib3
+        pool.clear()
+    elif hasattr(pool, "close"):    # of httpcore, for HTTP/2
+        pool.close()
 
 
 def _warn_of_threads() -> None:
@@ -110,6 +124,18 @@ def _warn_of_threads() -> None:
         warn("with --preload, the workers lack the threads that the imports have started "
              f"({', '.join(names)}): start them in each worker, with "
              "os.register_at_fork(after_in_child=FUNCTION), or omit --preload")
+
+
+def _warn_of_descriptors(inherited: dict[int, os.stat_result]) -> None:
+    names = descriptors.describe_shared(inherited)
+    if not names:
+        return
+    listed = ", ".join(names[:_NAMED_MAX])
+    if len(names) > _NAMED_MAX:
+        listed += f" and {len(names) - _NAMED_MAX} more"
+    warn(f"with --preload, the workers share {listed}, which the imports have left open, so jobs "
+         "can get each other's data: close each before the imports end, replace it in each worker "
+         "with os.register_at_fork(after_in_child=FUNCTION), or omit --preload")
 
 
 def _belongs_to_sentry(thread: threading.Thread) -> bool:

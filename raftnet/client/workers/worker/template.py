@@ -15,7 +15,7 @@ from typing import NamedTuple
 from raftnet.client.workers import worker
 from raftnet.client.workers.channel import EXIT_STATUS, Channel, Forked, Loaded
 from raftnet.client.workers.functions import Function
-from raftnet.client.workers.worker import inheritance, isolation
+from raftnet.client.workers.worker import descriptors, inheritance, isolation
 from raftnet.errors import MalformedError
 
 _WAKEUP_BYTES = 4096
@@ -37,11 +37,12 @@ def main() -> None:
     isolation.isolate(isolation.take_stdin())
     with contextlib.suppress(ConnectionError):
         startup = channel.receive()
+        inherited = descriptors.open_descriptors()
         function = worker.load(channel, startup)
         if function is None:
             return
         try:
-            inheritance.prepare(function, startup.concurrency)
+            inheritance.prepare(function, startup.concurrency, inherited)
         except MalformedError as error:
             channel.send(Loaded(error=str(error)))
             return
@@ -101,10 +102,10 @@ class _Forker:
                 os.read(self._wakeup_reader, _WAKEUP_BYTES)
                 self._report_exits()
                 continue
-            descriptors = self._channel.receive_descriptors(len(Request._fields))
-            if len(descriptors) < len(Request._fields):
+            received = self._channel.receive_descriptors(len(Request._fields))
+            if len(received) < len(Request._fields):
                 return None
-            request = Request(*descriptors)
+            request = Request(*received)
             self._fork(request)
             if self._channel.is_forked:
                 return request

@@ -1,0 +1,217 @@
+"""Finds the connections and data files that the workers of a template would share.
+
+An open descriptor is harmless if a fork handler closes it, or drops the object that owns it. Only
+running the handlers shows that. So if the imports have left anything open, the template forks a
+*trial* process, which collects its garbage, reports which descriptors are still in use, and exits.
+A worker cannot do this itself, because the collection would copy the memory that it shares.
+"""
+
+import contextlib
+import fcntl
+import gc
+import logging
+import mmap
+import os
+import socket
+import stat
+import sys
+import warnings
+from collections.abc import Iterator
+from typing import Any, NamedTuple
+
+_SEARCHED_WITHOUT_PROC = range(1024)
+_ACCESS_FLAGS = os.O_ACCMODE | os.O_APPEND
+
+
+class _Suspect(NamedTuple):
+    """A connection or data file that the imports have left open."""
+
+    descriptor: int
+    status: os.stat_result
+    description: str
+
+    @property
+    def is_file(self) -> bool:
+        return stat.S_ISREG(self.status.st_mode)
+
+
+def open_descriptors() -> dict[int, os.stat_result]:
+    """Return the status of each open descriptor of this process."""
+    try:
+        numbers = [int(name) for name in os.listdir("/proc/self/fd")]
+    except OSError:
+        numbers = list(_SEARCHED_WITHOUT_PROC)
+    statuses = {}
+    for number in numbers:
+        with contextlib.suppress(OSError):      # it is not open
+            statuses[number] = os.fstat(number)
+    return statuses
+
+
+def describe_shared(inherited: dict[int, os.stat_result]) -> list[str]:
+    """Return the names of the connections and data files that forked workers would share.
+
+    `inherited` is the result of `open_descriptors` before the imports."""
+    suspects = _find_suspects(inherited)
+    if not suspects:
+        return []
+    with _marking_files(suspects):
+        shared = _run_trial(suspects)
+    return list(dict.fromkeys(suspect.description for suspect in shared))
+
+
+# --- what the imports have left open
+
+
+def _find_suspects(inherited: dict[int, os.stat_result]) -> list[_Suspect]:
+    logs = _log_descriptors()
+    mapped_paths = _mapped_paths()
+    suspects = []
+    for descriptor, status in open_descriptors().items():
+        is_inherited = any(os.path.samestat(status, each) for each in inherited.values())
+        if is_inherited or descriptor in logs:
+            continue
+        description = None
+        with contextlib.suppress(OSError):      # it has no peer, or a thread has just closed it
+            if stat.S_ISSOCK(status.st_mode):
+                description = _describe_connection(descriptor)
+            elif stat.S_ISREG(status.st_mode):
+                description = _describe_data_file(descriptor, mapped_paths)
+        if description is not None:
+            suspects.append(_Suspect(descriptor, status, description))
+    return suspects
+
+
+def _log_descriptors() -> set[int]:
+    """Return the descriptors of stdout, stderr and all logging handlers."""
+    outputs: list[Any] = [sys.stdout, sys.stderr]
+    for reference in list(logging._handlerList):        # type: ignore[attr-defined]
+        handler = reference()
+        # The attributes of StreamHandler, SocketHandler and SysLogHandler.
+        outputs += [getattr(handler, name, None) for name in ("stream", "sock", "socket")]
+    return _descriptors_of(outputs)
+
+
+def _mapped_paths() -> set[str]:
+    """Return the files that are mapped into memory. A mapping has no position to share."""
+    paths = set()
+    with contextlib.suppress(OSError), open("/proc/self/maps", "rb") as mappings:
+        for line in mappings:
+            last_column = line.rstrip(b"\n").split(maxsplit=5)[-1]
+            paths.add(os.fsdecode(last_column))
+    return paths
+
+
+def _describe_connection(descriptor: int) -> str | None:
+    """Return None for a datagram socket or a socket pair. Raises OSError if it has no peer."""
+    is_blocking = os.get_blocking(descriptor)
+    borrowed = socket.socket(fileno=descriptor)
+    try:
+        kind = borrowed.type
+        peer = borrowed.getpeername()
+    finally:
+        borrowed.detach()
+        os.set_blocking(descriptor, is_blocking)        # a default timeout has changed it
+    if kind == socket.SOCK_DGRAM or not peer:
+        return None
+    if not isinstance(peer, tuple):     # a Unix socket
+        return f"the connection to {peer!r}"
+    host, port = peer[:2]
+    if ":" in str(host):
+        host = f"[{host}]"
+    return f"the connection to {host}:{port}"
+
+
+def _describe_data_file(descriptor: int, mapped_paths: set[str]) -> str | None:
+    """Return None for a file that is only appended to, or is mapped into memory."""
+    if fcntl.fcntl(descriptor, fcntl.F_GETFL) & _ACCESS_FLAGS == os.O_WRONLY | os.O_APPEND:
+        return None
+    try:
+        path = os.readlink(f"/proc/self/fd/{descriptor}")
+    except OSError:
+        return f"the file with descriptor {descriptor}"
+    if path in mapped_paths:
+        return None
+    return f"the file {path!r}"
+
+
+# --- what is still in use after a fork
+
+
+@contextlib.contextmanager
+def _marking_files(suspects: list[_Suspect]) -> Iterator[None]:
+    """Mark the open files with O_NONBLOCK, which has no effect on a regular file.
+
+    If a fork handler opens a file again, only the mark tells the new descriptor from the old."""
+    files = [suspect for suspect in suspects if suspect.is_file]
+    for file in files:
+        with contextlib.suppress(OSError):
+            os.set_blocking(file.descriptor, False)
+    yield
+    for file in files:
+        if _is_still_open(file):
+            os.set_blocking(file.descriptor, True)
+
+
+def _is_still_open(suspect: _Suspect) -> bool:
+    try:
+        if suspect.is_file and os.get_blocking(suspect.descriptor):     # it lacks the mark
+            return False
+        return os.path.samestat(os.fstat(suspect.descriptor), suspect.status)
+    except OSError:
+        return False
+
+
+def _run_trial(suspects: list[_Suspect]) -> list[_Suspect]:
+    """Fork a trial process, and return the suspects that are still in use there."""
+    postgres_before = _postgres_descriptors()
+    with mmap.mmap(-1, len(suspects)) as is_in_use:     # shared memory, with a byte for each
+        try:
+            with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
+                pid = os.fork()
+        except OSError:     # the fork of the first worker will report the problem
+            return []
+        if pid == 0:
+            try:
+                is_in_use.write(bytes(_check_in_trial(suspects, postgres_before)))
+            finally:
+                os._exit(0)
+        with contextlib.suppress(ChildProcessError):        # the user's code may reap children
+            os.waitpid(pid, 0)
+        return [suspect for index, suspect in enumerate(suspects) if is_in_use[index]]
+
+
+def _check_in_trial(suspects: list[_Suspect], postgres_before: set[int]) -> list[bool]:
+    """Return for each suspect whether it is in use, now that the fork handlers have run."""
+    warnings.simplefilter("ignore", ResourceWarning)
+    # redis-py does this itself, when a new process first uses the pool.
+    for pool in _instances("redis.connection", "ConnectionPool"):
+        pool.reset()
+    gc.unfreeze()
+    gc.collect()
+    dropped = postgres_before - _postgres_descriptors()
+    return [_is_still_open(suspect) and suspect.descriptor not in dropped for suspect in suspects]
+
+
+def _postgres_descriptors() -> set[int]:
+    """Return the descriptors of psycopg's connections. In a forked process, the destructor of such
+    a connection leaves its descriptor open."""
+    return _descriptors_of(_instances("psycopg", "BaseConnection")
+                           + _instances("psycopg2.extensions", "connection"))
+
+
+def _instances(module_name: str, class_name: str) -> list[Any]:
+    """Return all instances of a class, or none if its module is not loaded."""
+    wanted_class = getattr(sys.modules.get(module_name), class_name, None)
+    if wanted_class is None:
+        return []
+    # Unlike isinstance, this evaluates no lazy object.
+    return [value for value in gc.get_objects() if issubclass(type(value), wanted_class)]
+
+
+def _descriptors_of(owners: list[Any]) -> set[int]:
+    descriptors = set()
+    for owner in owners:
+        with contextlib.suppress(Exception):        # it is closed, or has no descriptor
+            descriptors.add(owner.fileno())
+    return descriptors
