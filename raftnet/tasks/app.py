@@ -38,6 +38,7 @@ from raftnet.tasks.connection import Connection
 from raftnet.tasks.delivery.deployment import Deployment, Rule
 from raftnet.tasks.headers import Source
 from raftnet.tasks.job import TaskJob, apps
+from raftnet.tasks.origins import Origin, current_origin
 from raftnet.tasks.policies import PolicyOptions, policy_of, retry_conflict
 from raftnet.tasks.running import builtin, surroundings
 from raftnet.tasks.running.definition import Definition, is_async
@@ -47,6 +48,7 @@ from raftnet.tasks.runningjob import RunningJob
 from raftnet.tasks.serialization.signatures import Signature
 from raftnet.tasks.serialization.taggedsignature import TaggedSignature
 from raftnet.tasks.task import AsyncTask, BaseTask, Task, checked_options
+from raftnet.tasks.variables import Variable, find_variable
 
 if TYPE_CHECKING:
     from raftnet.client.values.poolfigures import PoolInfo
@@ -114,7 +116,8 @@ class App(Application):
         default_policy, default_call_options = _split_options(self._defaults, "defaults")
         self._call_options = {"queue": name, "keep": _KEEP_S} | default_call_options
 
-        self._retry_conflicts: list[str] = []       # warnings, which `deploy` logs
+        # Warnings, which `deploy` logs. The key is "defaults" or "task NAME".
+        self._retry_conflicts: dict[str, str] = {}
         self._note_retry_conflict(self._defaults, default_policy, "defaults")
 
         self._has_own_cluster = servers is not None or secret is not None
@@ -122,7 +125,8 @@ class App(Application):
         self._given: Connection | None = None       # by a worker or a test; it replaces `_own`
 
         self._definitions: dict[str, Definition] = {}       # by the task's name
-        self._task_queues = {name}
+        self._origins: dict[str, Origin] = {}               # by the task's name
+        self._task_queues = {"": name}      # by the task's name; "" for the app's own queue
         self._deployment = Deployment(lambda: name)
         self._to_discover: list[tuple[str, ...]] = []       # the postponed calls of `discover`
         # `describe` has parsed this message. Its job starts next, and need not parse it again.
@@ -134,7 +138,22 @@ class App(Application):
         for name, value in vars(sys.modules[self.__module__]).items():
             if value is self:
                 return name
-        raise MalformedError("the app is not a variable of the module that creates it")
+        raise MalformedError("the app is not a variable of the module that creates it: write "
+                             "`app = App(...)` at the top level of a module")
+
+    def variable_of(self, task: str) -> Variable:
+        """Return the variable by which a pickle refers to a task. Raises TypeError if it has none.
+        """
+        def is_task(value: Any) -> bool:
+            # Unlike isinstance, this evaluates no lazy object.
+            return issubclass(type(value), BaseTask) and value.app is self and value.name == task
+
+        function = self._definitions[task].function
+        variable = find_variable(is_task, function, self._origins[task].module)
+        if variable is None:
+            raise TypeError(f"cannot pickle the task {task} or its jobs, because it is not a "
+                            "variable of a module: define it at the top level of a module")
+        return variable
 
     @property
     def connection(self) -> Connection:
@@ -196,6 +215,8 @@ class App(Application):
         `time_limit`: replaces the pool's. `soft_limit`: raises SoftTimeLimit inside the task.
         `on_failure`: a worker calls `on_failure(job, reason)` when the job has failed for good.
         `queue`, `priority`, `ttl`: as for Queue.enqueue. `keep`: how long results are stored.
+
+        In a notebook or at a prompt, this replaces a task of the same name, and ends its schedules.
         """
         if function is None:        # `@app.task(...)`, so return the actual decorator
             return functools.partial(self.task, name=name, **options)
@@ -203,7 +224,9 @@ class App(Application):
         own_options = options
         options = self._defaults | own_options
         policy, call_options = _split_options(options, name)
-        if name in self._definitions:
+        origin = current_origin()
+        is_redefinition = name in self._definitions
+        if is_redefinition and not origin.may_replace(self._origins[name]):
             raise MalformedError(f"two tasks are named {name}: give one of them name=, or use "
                                  "App(qualified_names=True)")
 
@@ -217,15 +240,20 @@ class App(Application):
 
         queue = task.options["queue"]
         self._definitions[name] = definition
-        self._task_queues.add(queue)
+        self._origins[name] = origin
+        self._task_queues[name] = queue
         self._deployment.note_task(name, queue, policy)
+        if is_redefinition:
+            self._deployment.forget_schedules_of(name)
         self._note_retry_conflict(own_options, policy, f"task {name}")
         return task
 
     def _note_retry_conflict(self, own: Mapping[str, Any], policy: Policy, owner: str) -> None:
         conflict = retry_conflict(own, policy, owner)
-        if conflict is not None:
-            self._retry_conflicts.append(conflict)
+        if conflict is None:
+            self._retry_conflicts.pop(owner, None)      # that of an earlier definition
+        else:
+            self._retry_conflicts[owner] = conflict
 
     def configure(self, queue: str | None = None, /, **settings: int | Time) -> None:
         """Declare a queue of the app (default: its own), with settings of Queue.configure. A pool
@@ -251,7 +279,8 @@ class App(Application):
         """Declare a periodic call, with a rule as for Queue.schedule. Its runs never overlap. Two
         schedules of one task need a `name`. With `skip_missed`, a tick does not run if a newer one
         is waiting."""
-        self._deployment.schedule(self._call_of(call), name, Rule(every, cron, zone, skip_missed))
+        rule = Rule(every, cron, zone, skip_missed)
+        self._deployment.schedule(self._call_of(call), name, rule, current_origin())
 
     def set_schedule(self, name: str, call: Call[Any], *, every: Time | None = None,
                      cron: str | None = None, zone: str | tzinfo | None = None,
@@ -320,7 +349,7 @@ class App(Application):
 
     @property
     def queues(self) -> list[str]:
-        return sorted(self._task_queues | self._deployment.queues)
+        return sorted(set(self._task_queues.values()) | self._deployment.queues)
 
     @property
     def endpoint(self) -> Endpoint | None:
@@ -348,7 +377,7 @@ class App(Application):
         self._given = Connection(lambda: client)
 
     def deploy(self) -> None:
-        for conflict in self._retry_conflicts:
+        for conflict in self._retry_conflicts.values():
             self.connection.warn_once(conflict)
         for name, task in self._definitions.items():
             for problem in task.signature.unresolved():

@@ -3,7 +3,7 @@
 import weakref
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Generic, Never, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Never, Protocol, Self, TypeVar
 
 from raftnet.client import Client, Job, JobProgress
 from raftnet.client.values.times import Time
@@ -13,6 +13,7 @@ from raftnet.tasks.running.run import active
 from raftnet.tasks.serialization import tagged, values
 from raftnet.tasks.serialization.scalars import parse_float
 from raftnet.tasks.serialization.signatures import Signature
+from raftnet.tasks.variables import Variable
 from raftnet.tasks.workflows import events
 
 Result_co = TypeVar("Result_co", covariant=True)
@@ -31,6 +32,8 @@ class Connected(Protocol):
     def connection(self) -> Connection: ...
 
     def signature_of(self, task: str) -> Signature | None: ...
+
+    def variable_of(self, task: str) -> Variable: ...
 
 
 apps = weakref.WeakKeyDictionary[Connected, None]()     # all of the process's apps, oldest first
@@ -59,6 +62,23 @@ class TaskJob(Generic[Result_co]):
     if not TYPE_CHECKING:       # with a __getattr__, a type checker would accept every attribute
         __getattr__ = missing_attribute({"get": "result()", "wait": "result()", "ready": "state()",
                                          "status": "state()", "revoke": "cancel()"})
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Pickle the job with the name of its task, so that the receiver uses its own app."""
+        if self._signature is None:
+            return TaskJob, (self.queue, self.id, self._app, None)
+        task = self._signature.name
+        declaring_app = self._declaring_app(self._signature)
+        enqueuing_app = None
+        if self._app is not declaring_app:
+            enqueuing_app = self._app       # an app is pickled by name too
+        return _unpickle, (declaring_app.variable_of(task), self.queue, self.id, enqueuing_app)
+
+    def __copy__(self) -> Self:
+        return self     # it is immutable
+
+    def __deepcopy__(self, memo: dict[int, Any]) -> Self:
+        return self
 
     def state(self) -> str:
         """Return "pending", "done", "failed", or "unknown" if nothing is stored about the job."""
@@ -119,6 +139,18 @@ class TaskJob(Generic[Result_co]):
         """False if the job's task belongs to an app with typed=False."""
         return self._signature is None or self._signature.is_typed
 
+    def _declaring_app(self, signature: Signature) -> Connected:
+        """Return the app of the job's task. One app may enqueue the task of another."""
+        candidates = [self._app, *apps]
+        for app in candidates:
+            if app.signature_of(signature.name) is signature:
+                return app
+        for app in candidates:      # the task was redefined since
+            if app.signature_of(signature.name) is not None:
+                return app
+        raise TypeError(f"cannot pickle a job of the task {signature.name}, whose app no longer "
+                        "exists: define both at the top level of a module")
+
     def _client_job(self, client: Client) -> Job:
         """Return the client's own handle on this job. `client` may also be an AsyncClient."""
         return client.queue(self.queue).job(self.id)
@@ -146,6 +178,12 @@ class TaskJob(Generic[Result_co]):
         if self._signature is not None:
             task = self._signature.name
         return {"app": self._app.name, "task": task, "queue": self.queue, "id": self.id}
+
+
+def _unpickle(variable: Variable, queue: str, id: int,
+              enqueuing_app: Connected | None) -> TaskJob[Any]:
+    task = variable.import_task()
+    return TaskJob(queue, id, enqueuing_app or task.app, task.app.signature_of(task.name))
 
 
 def _check_wait(method: str, timeout_s: Time | None, unknown: Mapping[str, object]) -> None:

@@ -15,6 +15,7 @@ from raftnet.tasks.calls import Call, Options
 from raftnet.tasks.job import Connected, TaskJob, missing_attribute
 from raftnet.tasks.policies import limit_of
 from raftnet.tasks.serialization.signatures import Signature
+from raftnet.tasks.variables import Variable
 
 Parameters = ParamSpec("Parameters")
 Result = TypeVar("Result")
@@ -34,6 +35,20 @@ class BaseTask(Generic[Parameters, Result]):
 
     def __repr__(self) -> str:
         return f"<task {self.name} of the queue {self.options['queue']}>"
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Pickle the task as the name of its variable and its options, without its app."""
+        return _unpickle, (self.app.variable_of(self.name), self.options)
+
+    def __copy__(self) -> Self:
+        other = object.__new__(type(self))
+        vars(other).update(vars(self))
+        return other
+
+    def __deepcopy__(self, memo: dict[int, Any]) -> Self:
+        other = copy.copy(self)
+        other.options = copy.deepcopy(self.options, memo)
+        return other
 
     if not TYPE_CHECKING:       # with a __getattr__, a type checker would accept every attribute
         __getattr__ = missing_attribute({
@@ -97,6 +112,14 @@ class AsyncTask(BaseTask[Parameters, Result]):
     def __call__(self, /, *args: Parameters.args,
                  **kwargs: Parameters.kwargs) -> Coroutine[Any, Any, Result]:
         return self.function(*args, **kwargs)
+
+
+def _unpickle(variable: Variable, options: dict[str, Any]) -> Any:
+    task = variable.import_task()
+    if task.options != options:     # it came from `using`
+        task = copy.copy(task)
+        task.options = options
+    return task
 
 
 def checked_options(given: Mapping[str, Any]) -> dict[str, Any]:

@@ -70,7 +70,7 @@ _CLIENT = {"raftnet.client", "raftnet.storage.syncing"} | _BELOW_CLIENT
 # The layers of raftnet.tasks, from the bottom up. Its public classes and testing/ may import all.
 _SERIALIZATION = {"raftnet.tasks.serialization", "raftnet.tasks.formerlayout"} | _CLIENT
 _TASK_BASICS = {f"raftnet.tasks.{name}" for name in (
-    "calls", "connection", "headers", "policies", "runningjob", "tracing")}
+    "calls", "connection", "headers", "origins", "policies", "runningjob", "tracing")}
 _BELOW_WORKFLOWS = _TASK_BASICS | _SERIALIZATION
 _WORKFLOWS = {"raftnet.tasks.workflows"} | _BELOW_WORKFLOWS
 _DELIVERY = {"raftnet.tasks.delivery"} | _WORKFLOWS

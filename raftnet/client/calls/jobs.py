@@ -3,7 +3,7 @@
 import contextlib
 import math
 from collections.abc import Callable
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, NoReturn, Self
 
 from raftnet.client.calls import cancelling, enqueues, keys, messages, workflows
 from raftnet.client.calls.state import CallerState
@@ -60,6 +60,18 @@ class JobBase:
 
     def __repr__(self) -> str:
         return f"{type(self).__name__}(queue={self._queue!r}, id={self.id})"
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError(f"cannot pickle {self!r}, because its client may hold a token: pass "
+                        "job.id instead, and call queue.job(id) in the other process")
+
+    def __copy__(self) -> Self:
+        other = object.__new__(type(self))
+        vars(other).update(vars(self))
+        return other
+
+    def __deepcopy__(self, memo: dict[int, Any]) -> Self:
+        return self.__copy__()      # the copy uses the same client
 
     def _state(self) -> Steps[str]:
         return (yield from self._outcome(0)).state

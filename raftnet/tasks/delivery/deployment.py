@@ -22,6 +22,7 @@ from raftnet.client.workers.attempts import Policy
 from raftnet.tasks.calls import Call, read_body
 from raftnet.tasks.delivery import skipmissed
 from raftnet.tasks.delivery.conditional import digest
+from raftnet.tasks.origins import Origin
 from raftnet.wire import reservedkeys
 
 _DECLARED_PREFIX = "task:"      # starts the name of every declared schedule
@@ -42,11 +43,18 @@ class _ScheduleId(NamedTuple):
     name: str
 
 
+class _DeclaredSchedule(NamedTuple):
+    task: str
+    origin: Origin
+    arguments: dict[str, Any]       # of Queue.schedule
+
+
 class _RetryNeed(NamedTuple):
-    """How many retries a task needs, and the start of a warning that says so."""
+    """How many retries a task needs in its queue, and the start of a warning that says so."""
 
     retries: int
     description: str
+    queue: str
 
 
 class Deployment:
@@ -56,8 +64,8 @@ class Deployment:
         self._get_owner = get_owner
         self.is_complete = True     # false if a module with declarations could not be imported
         self._settings: dict[str, dict[str, Any]] = {}          # by queue
-        self._highest_retries: dict[str, _RetryNeed] = {}       # by queue
-        self._schedules: dict[_ScheduleId, dict[str, Any]] = {}     # arguments of Queue.schedule
+        self._retry_needs: dict[str, _RetryNeed] = {}           # by task
+        self._schedules: dict[_ScheduleId, _DeclaredSchedule] = {}
 
     @property
     def queues(self) -> set[str]:
@@ -81,19 +89,25 @@ class Deployment:
     def note_task(self, name: str, queue: str, policy: Policy) -> None:
         """Note a task's retries, so that `apply` can warn if its queue allows fewer."""
         if policy.attempts:
-            need = _RetryNeed(policy.attempts - 1, f"{name} has {policy.attempts} attempts")
+            need = _RetryNeed(policy.attempts - 1, f"{name} has {policy.attempts} attempts", queue)
         else:
-            need = _RetryNeed(policy.retries or 0, f"{name} has {policy.retries} retries")
-        if need.retries:
-            self._highest_retries[queue] = max(need, self._highest_retries.get(queue, need))
+            need = _RetryNeed(policy.retries or 0, f"{name} has {policy.retries} retries", queue)
+        self._retry_needs[name] = need
 
-    def schedule(self, call: Call[Any], name: str | None, rule: Rule) -> None:
+    def schedule(self, call: Call[Any], name: str | None, rule: Rule, origin: Origin) -> None:
         """Declare a schedule. Its default name is that of the task."""
         name = _DECLARED_PREFIX + (name or call.task)
         schedule = _ScheduleId(call.options["queue"], name)
-        if schedule in self._schedules:
+        earlier = self._schedules.get(schedule)
+        if earlier is not None and not origin.may_replace(earlier.origin):
             raise MalformedError(f"two schedules are named {name}: give one of them name=")
-        self._schedules[schedule] = self._schedule_arguments(call, name, rule)
+        arguments = self._schedule_arguments(call, name, rule)
+        self._schedules[schedule] = _DeclaredSchedule(call.task, origin, arguments)
+
+    def forget_schedules_of(self, task: str) -> None:
+        """Drop the schedules of a redefined task, whose calls have its old options."""
+        self._schedules = {schedule: declared for schedule, declared in self._schedules.items()
+                           if declared.task != task}
 
     def _schedule_arguments(self, call: Call[Any], name: str, rule: Rule) -> dict[str, Any]:
         """Return the keyword arguments of Queue.schedule."""
@@ -153,12 +167,20 @@ class Deployment:
             if settings:
                 client.queue(queue).configure(**settings)
         self._apply_schedules(client, queues)
-        for queue, need in self._highest_retries.items():
+        for queue, need in self._highest_retry_needs().items():
             if 0 < client.queue(queue).describe().settings["delivery_limit"] <= need.retries:
                 logging.getLogger("raftnet").warning(
                     "%s, but the delivery limit of its queue allows fewer: add "
                     "app.configure(%r, delivery_limit=%d)",
                     need.description, queue, need.retries + 1)
+
+    def _highest_retry_needs(self) -> dict[str, _RetryNeed]:
+        """Return the highest need in each queue that has a task with retries."""
+        highest: dict[str, _RetryNeed] = {}
+        for need in self._retry_needs.values():
+            if need.retries:
+                highest[need.queue] = max(need, highest.get(need.queue, need))
+        return highest
 
     def _apply_schedules(self, client: Client, queues: list[str]) -> None:
         """Create or replace the declared schedules, and remove the app's undeclared ones."""
@@ -192,8 +214,9 @@ class Deployment:
 
     def _create(self, client: Client, schedule: _ScheduleId) -> bool:
         """Create or replace a declared schedule. Returns False if there is no room for it."""
+        arguments = self._schedules[schedule].arguments
         try:
-            client.queue(schedule.queue).schedule(schedule.name, **self._schedules[schedule])
+            client.queue(schedule.queue).schedule(schedule.name, **arguments)
         except MalformedError as error:
             raise MalformedError(f"the schedule {schedule.name}: {error}") from error
         except RefusedError as error:
