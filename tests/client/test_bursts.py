@@ -9,7 +9,6 @@ from unittest import mock
 
 from raftnet.client import NoAnswerError
 from raftnet.client.aio import turns as async_turns
-from raftnet.client.blocking import turns as blocking_turns
 from raftnet.client.blocking.connection import Connection
 from raftnet.client.core.clocks import clock
 from tests.client import fakenode
@@ -158,9 +157,9 @@ class AsyncTurnsTest(unittest.IsolatedAsyncioTestCase):
 class BlockingBurstTest(SharingTest):
     def setUp(self):
         super().setUp()
-        self.enterContext(mock.patch.object(blocking_turns, "CALLS_MAX", TURNS))
         self.threads = self.enterContext(ThreadPoolExecutor(40))
         self.turns = self.client._pool._turns
+        self.turns.limit = TURNS
         self.answering = threading.Semaphore(0)
         self.addCleanup(self.end_stall)
         execute = self.cluster.execute
@@ -231,7 +230,7 @@ class BlockingBurstTest(SharingTest):
         self.assertEqual((len(errors), self.turns.running), (2 * TURNS, set()))
 
     def test_a_channel_that_an_interrupt_loses_ends_its_turn(self):
-        self.client._pool.take_in_turn(True, 10)
+        self.client._pool.take(True, 10)
         self.assertEqual(self.turns.running, set())
 
     def test_a_connection_needs_little_memory_until_a_large_reply_comes(self):

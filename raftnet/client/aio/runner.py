@@ -16,7 +16,7 @@ from raftnet.client.aio.connection import IdleConnections, ask_node
 from raftnet.client.aio.link import AsyncLink
 from raftnet.client.aio.links import Links
 from raftnet.client.aio.slots import CallSlot
-from raftnet.client.aio.turns import BYTES_PER_CALL, Turns
+from raftnet.client.aio.turns import BYTES_PER_CALL
 from raftnet.client.base import ClientBase
 from raftnet.client.blocking.stopping import END_S
 from raftnet.client.calls.state import CallerState, ClientState
@@ -207,7 +207,12 @@ class AsyncRunner(ClientBase):
             session = slot.session
             caller.newest = session.session, session.next_sequence - 1, marked, sent
         else:
-            turns, weight = _lane_of(link, request), 1 + len(command) // BYTES_PER_CALL
+            turns = link.lanes.writes
+            if wait_s > 0:
+                turns = link.lanes.waits
+            elif command[OPERATION_AT] in SETTLING:
+                turns = link.lanes.settling
+            weight = 1 + len(command) // BYTES_PER_CALL
             if not turns.take(weight):
                 caller.newest = None        # if it is cancelled now, there is nothing to resume
                 limit_s -= await link.wait_for_turn(turns, min(limit_s, self._timeout_s), weight)
@@ -343,14 +348,6 @@ class AsyncRunner(ClientBase):
             reply = await ask_node(nodes.endpoint.only(nodes.way_to(address)), kind, body,
                                    reply_kind, limit_s, self._idle_connections)
         return read(caller, reply)
-
-
-def _lane_of(link: AsyncLink, request: Command) -> Turns:
-    if request.wait_s > 0:
-        return link.lanes.waits
-    if request.command[OPERATION_AT] in SETTLING:
-        return link.lanes.settling
-    return link.lanes.writes
 
 
 async def _next_change(link: AsyncLink, watch: bytes, while_value: bytes | None,

@@ -224,10 +224,6 @@ class Connection:
             return b""
         if not size:
             raise ConnectionResetError(f"{self.address} closed the connection")
-        return self._received(size)
-
-    def _received(self, size: int) -> bytes:
-        """Return the bytes that were just read, and enlarge the buffer if they filled it."""
         data = bytes(self._read_buffer[:size])
         if size == _FIRST_READ_BYTES == len(self._read_buffer):
             self._read_buffer = memoryview(bytearray(READ_BYTES))
@@ -244,7 +240,7 @@ class Connection:
         if self._early or self._reader.held or not self._is_ready(seconds):
             return b""
         try:
-            data = self._received(self._socket.recv_into(self._read_buffer))
+            data = bytes(self._read_buffer[:self._socket.recv_into(self._read_buffer)])
         except BlockingIOError:         # what made it ready was no data
             return b""
         return data if self._tls is None else self._decrypt(data)

@@ -42,9 +42,9 @@ class Channel:
     def __init__(self, link: Link, session: ClientSession, used: float, turns: Turns):
         self.link = link
         self.session = session
-        self.used = used            # session_clock() when it was last taken or returned
-        self.session_used = used    # when it was last returned after using the session
+        self.used = used            # session_clock() when it was last taken
         self.written = used         # when its latest write began
+        self.session_used = used    # the same, or when that write stopped waiting at the node
         # Stands for its call in `turns`. The turn ends even if an interrupt loses the channel.
         self.turn = weakref.ref(self, turns.running.discard)
 
@@ -83,55 +83,47 @@ class Pool:
         self._turns = Turns()
         self._process = this_process()      # set last, because other threads may be taking channels
 
-    def take(self, writes: bool = False) -> Channel:
-        """Return a channel for one call, creating one if none is idle. Only a call that `writes`
-        may use the channel's session."""
+    def take(self, writes: bool = False, limit_s: float | None = None) -> Channel:
+        """Return a channel for one call, creating one if none is idle.
+
+        Only a call that `writes` may use the channel's session. A short call passes its time limit,
+        and in a burst it waits for its turn."""
         if self._process != this_process():
             self._start_empty()
-        return self._take(writes)
-
-    def take_in_turn(self, writes: bool, limit_s: float) -> Channel:
-        """Like `take`, for a short call with this time limit. In a burst, it waits for its turn."""
-        if self._process != this_process():
-            self._start_empty()
-        turns = self._turns
-        if turns.is_crowded():
-            with turns.waiting(WAIT_SHARE * (limit_s + self._link.timeouts.extra_s)):
-                channel = self._take(writes)
-                turns.running.add(channel.turn)
-        else:
-            channel = self._take(writes)
-            turns.running.add(channel.turn)
-        return channel
-
-    def _take(self, writes: bool) -> Channel:
-        free = self._free
+        free, turns = self._free, self._turns
+        if limit_s is not None and (turns.line or len(turns.running) >= turns.limit):
+            return self._take_in_turn(writes, limit_s)
         if len(free) > CHANNELS_KEPT:
             self._end_idle()
         try:
             channel = free.pop()
         except IndexError:
-            return Channel(self._link.sibling(), self.new_session(), session_clock(), self._turns)
+            channel = Channel(self._link.sibling(), self.new_session(), session_clock(), turns)
+        if limit_s is not None:
+            turns.running.add(channel.turn)
         now = channel.used = session_clock()
         if writes:
             if now - channel.written >= PAUSE_S or not channel.session.acknowledged:
                 channel.session = session_after(channel.session, now - channel.session_used,
                                                 self._link.nodes.shard, self._request_ids)
-            channel.written = now
+            channel.session_used = channel.written = now
+        return channel
+
+    def _take_in_turn(self, writes: bool, limit_s: float) -> Channel:
+        turns = self._turns
+        with turns.waiting(WAIT_SHARE * (limit_s + self._link.timeouts.extra_s)):
+            channel = self.take(writes)
+            turns.running.add(channel.turn)
         return channel
 
     def new_session(self) -> ClientSession:
         """Return an unused session."""
         return new_session(self._link.nodes.shard, self._request_ids)
 
-    def give_back(self, channel: Channel, in_session: bool = True) -> None:
-        """Return a channel whose requests are all answered. `in_session` says whether the call used
-        the session, which expires if it stays unused."""
+    def give_back(self, channel: Channel) -> None:
+        """Return a channel whose requests are all answered."""
         if channel.link.process != self._process:
             return                      # it belongs to the parent process
-        channel.used = session_clock()
-        if in_session:
-            channel.session_used = channel.used
         self._turns.end(channel.turn)
         self._free.append(channel)
         if self._closed:

@@ -30,7 +30,7 @@ from raftnet.client.calls.steps import (
     shortened,
 )
 from raftnet.client.core.bursts import SETTLING
-from raftnet.client.core.clocks import clock
+from raftnet.client.core.clocks import clock, session_clock
 from raftnet.client.core.exchange import NextChange, Read
 from raftnet.client.core.networkerrors import is_foreign
 from raftnet.client.core.nodes import Nodes
@@ -162,8 +162,11 @@ class Runner(ClientBase):
         if wait_s > 0 or taken or caller.is_urgent or command[OPERATION_AT] in SETTLING:
             channel = pool.take(writes=True)
         else:
-            caller.newest = None            # if its turn never comes, there is nothing to resume
-            channel = pool.take_in_turn(True, limit_s)
+            try:
+                channel = pool.take(True, limit_s)
+            except BaseException:
+                caller.newest = None        # nothing was sent, so there is nothing to resume
+                raise
         if taken is None:
             resumed, sent = None, time.time()
         else:
@@ -296,7 +299,7 @@ class Runner(ClientBase):
             is_late = isinstance(error, NoAnswerError) and clock() >= deadline
             if not is_late and (not isinstance(error, OSError) or is_foreign(error)):
                 raise
-        pool.give_back(channel, in_session=False)
+        pool.give_back(channel)
         return exchange.answer
 
     def _exchange(self, exchange: Any, deadline: float, nodes: Nodes | None = None) -> None:
@@ -304,13 +307,13 @@ class Runner(ClientBase):
         if self._caller.unsettled and nodes is None:
             self._settle()
         pool = self._pool if nodes is None else self._shard_pools.get(nodes) or self._pool_of(nodes)
-        channel = pool.take_in_turn(False, deadline - clock())
+        channel = pool.take(False, deadline - clock())
         try:
             self._run(channel, exchange, deadline)
         except BaseException:
             pool.discard(channel)
             raise
-        pool.give_back(channel, in_session=False)
+        pool.give_back(channel)
 
     def _send_single(self, channel: Channel, command: bytes, deadline: float) -> Reply | None:
         """Send a command on the fast path. Returns the reply, or None if the session has it."""
@@ -349,5 +352,6 @@ class Runner(ClientBase):
                 session.heard(link.liveness.received_until)
         finally:
             nodes.awaited = None
+        channel.session_used = session_clock()
         if closed:
             channel.session = self._pool.new_session()

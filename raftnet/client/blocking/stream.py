@@ -82,7 +82,7 @@ class Stream:
         finally:
             # The requests in flight continue, and the next user of the link ignores their answers.
             self._unsettled.remove(self._settle)
-            self._pool.give_back(self._channel, in_session=False)
+            self._pool.give_back(self._channel)
 
     def _connect(self, nodes: Nodes) -> None:
         self._pool = self._client._pool_of(nodes)
@@ -146,7 +146,7 @@ class Stream:
             session.connection_lost()
             router = client._router(deadline - clock() - self._timeout_s)
             nodes = client._perform(router.follow_session(self._slot, link.nodes, session))
-            self._pool.give_back(self._channel, in_session=False)
+            self._pool.give_back(self._channel)
             self._connect(nodes)
         finally:
             client._nodes.awaited = None

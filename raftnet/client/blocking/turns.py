@@ -19,12 +19,9 @@ class Turns:
     """The calls in flight, and the threads that wait for one of them to end."""
 
     def __init__(self) -> None:
+        self.limit = CALLS_MAX
         self.running: set[object] = set()
         self.line: deque[Wakeup] = deque()
-
-    def is_crowded(self) -> bool:
-        """Return whether a new call has to wait."""
-        return len(self.running) >= CALLS_MAX or len(self.line) > 0
 
     @contextlib.contextmanager
     def waiting(self, limit_s: float) -> Iterator[None]:
@@ -34,7 +31,7 @@ class Turns:
         wakeup = Wakeup()
         try:
             self.line.append(wakeup)
-            while self.line[0] is not wakeup or len(self.running) >= CALLS_MAX:
+            while self.line[0] is not wakeup or len(self.running) >= self.limit:
                 if not wakeup.wait(max(deadline - clock(), 0.0)):
                     raise no_turn_error()
             yield

@@ -18,4 +18,8 @@ def wall_clock() -> float:
 def session_clock() -> float:
     """Return the time for the age of requests: clock() plus any suspension that only the wall clock
     shows (of a virtual machine, or of a laptop without CLOCK_BOOTTIME)."""
-    return max(clock(), time.time() - _WALL_CLOCK_AHEAD)
+    now = clock()
+    by_wall_clock = time.time() - _WALL_CLOCK_AHEAD
+    if by_wall_clock > now:     # every call gets here, and max() is slower
+        return by_wall_clock
+    return now

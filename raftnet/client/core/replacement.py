@@ -81,7 +81,7 @@ class ReplacingSession(ClientSession):
     def output(self, now: float) -> bytes:
         """Return the frames to send now."""
         if not self._is_close_due or self.acknowledged:
-            return super().output(now)
+            return ClientSession.output(self, now)      # hot path: super() is slower
         if self._may_have_expired:
             if self._close_request_id is not None:
                 return b""
@@ -117,7 +117,7 @@ class ReplacingSession(ClientSession):
     def receive(self, kind: int, request_id: int, body: bytes) -> Refusal | None:
         """Take one frame from the node."""
         if self.acknowledged:
-            return super().receive(kind, request_id, body)
+            return ClientSession.receive(self, kind, request_id, body)      # hot path
         if request_id == self._close_request_id:
             return self._receive_for_close(kind, body)
         refusal = super().receive(kind, request_id, body)
