@@ -230,7 +230,7 @@ class BlockingBurstTest(SharingTest):
         self.assertEqual((len(errors), self.turns.running), (2 * TURNS, set()))
 
     def test_a_channel_that_an_interrupt_loses_ends_its_turn(self):
-        self.client._pool.take(True, 10)
+        self.client._pool.take(True, clock() + 10)
         self.assertEqual(self.turns.running, set())
 
     def test_a_connection_needs_little_memory_until_a_large_reply_comes(self):

@@ -103,14 +103,14 @@ class AsyncLink(LoopOwner, SlotPool):
         return clock() - began
 
     def begin(self, slot: CallSlot, exchange: Exchange, limit_s: float, waits: bool = False,
-              streaming: bool = False) -> "asyncio.Future[CallSlot]":
+              streaming: bool = False, now: float | None = None) -> "asyncio.Future[CallSlot]":
         """Start a call. The future returns the slot that holds the answer, or raises RefusedError
-        or NoAnswerError."""
+        or NoAnswerError. `now` saves reading the `session_clock` again."""
         slot.exchange, slot.waits, slot.streaming = exchange, waits, streaming
         self.in_flight[slot.number] = slot
         future = self.expect(slot, limit_s)
         if self._is_ready:
-            self.send(slot)
+            self.send(slot, now)
         else:
             self._start_search()
         return future
@@ -136,11 +136,13 @@ class AsyncLink(LoopOwner, SlotPool):
         slot.trouble = None
         return self.begin(slot, slot.session, limit_s, slot.waits)
 
-    def send(self, slot: CallSlot) -> None:
+    def send(self, slot: CallSlot, now: float | None = None) -> None:
         """Send the pending output of the slot's exchange, if the link is ready."""
         if not self._is_ready:
             return
-        data = slot.exchange.output(session_clock())
+        if now is None:
+            now = session_clock()
+        data = slot.exchange.output(now)
         if slot.exchange.overdue:
             self._out_of_time(slot)
         elif data:

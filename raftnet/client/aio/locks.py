@@ -56,7 +56,7 @@ class AsyncLock(LockState):
         """Let others have it, also where this call is cancelled. Where nobody answers, they get it
         when its time is over."""
         renewing, self._renewing = self._renewing, None
-        if renewing is None or self._process != this_process():
+        if renewing is None or self._links.home.process != this_process():
             return
         renewing.end()
         try:
@@ -71,7 +71,7 @@ class AsyncLock(LockState):
         return self
 
     async def __aexit__(self, _: object, error: BaseException | None, __: object) -> None:
-        held = self.held or self._process != this_process()
+        held = self.held or self._links.home.process != this_process()
         await self.release()
         if not held and error is None:
             self._report_loss()

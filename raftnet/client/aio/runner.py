@@ -57,6 +57,7 @@ class _TaskState(CallerState):
         super().__init__(client_state)
         # Awaited before the task's next call: streams, acknowledgements, returned messages.
         self.unsettled: list[Callable[[], Awaitable[object]]] = []
+        self.task: weakref.ref[asyncio.Task[Any]] | None = None
 
 
 class AsyncRunner(ClientBase):
@@ -67,10 +68,8 @@ class AsyncRunner(ClientBase):
         self._links: Links | None = None
         self._idle_connections: IdleConnections | None = None       # for questions to one node
         self._taskless_state = _TaskState(self._client_state)       # used outside any task
-        self._task_states: weakref.WeakKeyDictionary[asyncio.Task[Any], _TaskState] = (
-            weakref.WeakKeyDictionary())
-        self._newest_task: Callable[[], asyncio.Task[Any] | None] = lambda: None
-        self._newest_state = self._taskless_state
+        # By the task's id(). Every call looks here, and a WeakKeyDictionary is much slower.
+        self._task_states: dict[int, _TaskState] = {}
 
     async def _close(self, limit_s: float) -> None:
         if self._idle_connections is not None:
@@ -127,12 +126,14 @@ class AsyncRunner(ClientBase):
             return self._taskless_state
         if task is None:
             return self._taskless_state
-        if self._newest_task() is not task:
-            caller = self._task_states.get(task)
-            if caller is None:
-                caller = self._task_states[task] = _TaskState(self._client_state)
-            self._newest_task, self._newest_state = weakref.ref(task), caller
-        return self._newest_state
+        return self._task_states.get(id(task)) or self._add_task_state(task)
+
+    def _add_task_state(self, task: "asyncio.Task[Any]") -> _TaskState:
+        """Create the state of a task, which is dropped together with the task."""
+        state = self._task_states[id(task)] = _TaskState(self._client_state)
+        states, key = self._task_states, id(task)
+        state.task = weakref.ref(task, lambda _: states.pop(key))
+        return state
 
     async def _settle(self, data: bytes = b"", start: int = OPERATION_AT) -> None:
         """Wait for this task's unfinished work, which must precede its next call. That call's
@@ -224,7 +225,7 @@ class AsyncRunner(ClientBase):
             session = slot.session
             caller.newest = session.session, session.next_sequence, marked, sent
             session.submit(command)
-            future = link.begin(slot, session, limit_s, wait_s > 0)
+            future = link.begin(slot, session, limit_s, wait_s > 0, now=slot.written)
         slot.request = request
         try:
             while True:
@@ -241,12 +242,8 @@ class AsyncRunner(ClientBase):
                 raise
             raise client_state.keep_resumed(resumed, error) from error
         except RaftnetError as error:
-            if slot.future is not future:   # `close` has taken over the slot
-                pass
-            elif slot.session.unanswered:
-                link.discard(slot)
-            else:                           # the error was the answer: the session is intact
-                link.give_back(slot)
+            if slot.future is future:       # or else `close` has taken over the slot
+                link.free_after_error(slot)
             if fallback_of(session) is not None:
                 return await self._send(request)
             if nodes is None and isinstance(error, RefusedError) and (
@@ -326,7 +323,7 @@ class AsyncRunner(ClientBase):
             if shard is not None:
                 exchange.about = about
             try:
-                await link.begin(slot, exchange, limit_s)
+                await link.begin(slot, exchange, limit_s, now=0.0)      # a read has no age
             finally:
                 link.give_back(slot)
             try:

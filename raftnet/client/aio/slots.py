@@ -138,6 +138,13 @@ class SlotPool:
             slot.session = fallback
         self.give_back(slot)
 
+    def free_after_error(self, slot: CallSlot) -> None:
+        """Free the slot of a failed call. Its session is kept if the error was the answer."""
+        if slot.session.unanswered:
+            self.discard(slot)
+        else:
+            self.give_back(slot)
+
     def used_sessions(self) -> list[CallSlot]:
         """Empty the pool, and return the free slots whose sessions the cluster still has."""
         old, self._free = self._free, []

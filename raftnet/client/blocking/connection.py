@@ -224,7 +224,7 @@ class Connection:
             return b""
         if not size:
             raise ConnectionResetError(f"{self.address} closed the connection")
-        data = bytes(self._read_buffer[:size])
+        data = self._read_buffer[:size].tobytes()
         if size == _FIRST_READ_BYTES == len(self._read_buffer):
             self._read_buffer = memoryview(bytearray(READ_BYTES))
         return data
@@ -240,7 +240,7 @@ class Connection:
         if self._early or self._reader.held or not self._is_ready(seconds):
             return b""
         try:
-            data = bytes(self._read_buffer[:self._socket.recv_into(self._read_buffer)])
+            data = self._read_buffer[:self._socket.recv_into(self._read_buffer)].tobytes()
         except BlockingIOError:         # what made it ready was no data
             return b""
         return data if self._tls is None else self._decrypt(data)
@@ -274,7 +274,10 @@ class Connection:
         if to_write:
             poll = self._new_poll()
             poll.register(self._socket, select.POLLOUT)
-        return bool(poll.poll(math.ceil(min(seconds * 1000, _POLL_MS_MAX))))
+        limit_ms = seconds * 1000
+        if limit_ms > _POLL_MS_MAX:     # every call gets here, and min() is slower
+            limit_ms = _POLL_MS_MAX
+        return bool(poll.poll(math.ceil(limit_ms)))
 
     @contextlib.contextmanager
     def woken_by(self, other: socket.socket) -> Iterator[None]:

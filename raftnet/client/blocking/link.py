@@ -87,8 +87,10 @@ class Link:
         request_id, data = session.encode_single(command)
         try:
             connection.send(data, deadline, self.timeouts.stall_s)
-            received = connection.receive_bytes(
-                min(self.timeouts.quiet_s(connection.address), deadline - now))
+            wait_s = self.timeouts.quiet_s(connection.address)
+            if wait_s > deadline - now:     # min() is slower
+                wait_s = deadline - now
+            received = connection.receive_bytes(wait_s)
             reply = requests.read_single_reply(received, request_id, session.next_sequence)
             if reply is not None:
                 session.single_answered()

@@ -83,23 +83,23 @@ class Pool:
         self._turns = Turns()
         self._process = this_process()      # set last, because other threads may be taking channels
 
-    def take(self, writes: bool = False, limit_s: float | None = None) -> Channel:
+    def take(self, writes: bool = False, deadline: float | None = None) -> Channel:
         """Return a channel for one call, creating one if none is idle.
 
-        Only a call that `writes` may use the channel's session. A short call passes its time limit,
+        Only a call that `writes` may use the channel's session. A short call passes its deadline,
         and in a burst it waits for its turn."""
         if self._process != this_process():
             self._start_empty()
         free, turns = self._free, self._turns
-        if limit_s is not None and (turns.line or len(turns.running) >= turns.limit):
-            return self._take_in_turn(writes, limit_s)
+        if deadline is not None and (turns.line or len(turns.running) >= turns.limit):
+            return self._take_in_turn(writes, deadline)
         if len(free) > CHANNELS_KEPT:
             self._end_idle()
         try:
             channel = free.pop()
         except IndexError:
             channel = Channel(self._link.sibling(), self.new_session(), session_clock(), turns)
-        if limit_s is not None:
+        if deadline is not None:
             turns.running.add(channel.turn)
         now = channel.used = session_clock()
         if writes:
@@ -109,9 +109,10 @@ class Pool:
             channel.session_used = channel.written = now
         return channel
 
-    def _take_in_turn(self, writes: bool, limit_s: float) -> Channel:
+    def _take_in_turn(self, writes: bool, deadline: float) -> Channel:
         turns = self._turns
-        with turns.waiting(WAIT_SHARE * (limit_s + self._link.timeouts.extra_s)):
+        limit_s = deadline + self._link.timeouts.extra_s - clock()
+        with turns.waiting(WAIT_SHARE * limit_s):
             channel = self.take(writes)
             turns.running.add(channel.turn)
         return channel
@@ -124,8 +125,11 @@ class Pool:
         """Return a channel whose requests are all answered."""
         if channel.link.process != self._process:
             return                      # it belongs to the parent process
-        self._turns.end(channel.turn)
+        turns = self._turns
+        turns.running.discard(channel.turn)
         self._free.append(channel)
+        if turns.line:
+            turns.wake_first()
         if self._closed:
             self.close(clock() + END_S)
 
@@ -133,7 +137,8 @@ class Pool:
         """Close the channel of a call that has failed. If the cluster had no room for its session,
         the next call continues the previous session."""
         channel.link.close()
-        self._turns.end(channel.turn)
+        self._turns.running.discard(channel.turn)
+        self._turns.wake_first()
         fallback = fallback_of(channel.session)
         if fallback is not None:
             channel.session = fallback

@@ -157,13 +157,12 @@ class Runner(ClientBase):
             marked = command
         taken = (client_state.take_resumed(marked, self._request_ids) if client_state.resumed
                  else None)
-        limit_s = wait_s + self._timeout_s
-        deadline = clock() + limit_s
+        deadline = clock() + wait_s + self._timeout_s
         if wait_s > 0 or taken or caller.is_urgent or command[OPERATION_AT] in SETTLING:
             channel = pool.take(writes=True)
         else:
             try:
-                channel = pool.take(True, limit_s)
+                channel = pool.take(True, deadline)
             except BaseException:
                 caller.newest = None        # nothing was sent, so there is nothing to resume
                 raise
@@ -307,7 +306,7 @@ class Runner(ClientBase):
         if self._caller.unsettled and nodes is None:
             self._settle()
         pool = self._pool if nodes is None else self._shard_pools.get(nodes) or self._pool_of(nodes)
-        channel = pool.take(False, deadline - clock())
+        channel = pool.take(False, deadline)
         try:
             self._run(channel, exchange, deadline)
         except BaseException:

@@ -16,7 +16,8 @@ CALLS_MAX = 500     # each has a connection, and a process often has only 1,024 
 
 
 class Turns:
-    """The calls in flight, and the threads that wait for one of them to end."""
+    """The calls in flight, and the threads that wait for one of them to end. Every call passes
+    through the pool, so the pool itself checks for room and updates `running`."""
 
     def __init__(self) -> None:
         self.limit = CALLS_MAX
@@ -38,14 +39,9 @@ class Turns:
         finally:
             with contextlib.suppress(ValueError):       # interrupted before it was in the line
                 self.line.remove(wakeup)
-            self._wake_first()
+            self.wake_first()
 
-    def end(self, call: object) -> None:
-        """End the turn of a call, if it has one."""
-        self.running.discard(call)
-        if self.line:
-            self._wake_first()
-
-    def _wake_first(self) -> None:
+    def wake_first(self) -> None:
+        """Let the first thread in the line check for room. Call this when a turn has ended."""
         with contextlib.suppress(IndexError):
             self.line[0].set()

@@ -76,6 +76,8 @@ class Liveness:
 
     def _quiet_until(self) -> float:
         usual_s = self._nodes.timeouts.quiet_s(self._address)
+        if self.backoff == 1.0:         # nearly always
+            return self._heard_at + usual_s
         return self._heard_at + max(usual_s, min(QUIET_S_MAX, usual_s * self.backoff))
 
     def is_stale(self, now: float) -> bool:

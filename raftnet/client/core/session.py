@@ -198,10 +198,11 @@ class ClientSession:
         work of _pack and _send in one step."""
         waiting, sequence = self._waiting, self.next_sequence - 1
         self._waiting, self._waiting_bytes = [], 0
-        body = requests.encode_request(self.session, sequence, self.acknowledged, waiting)
         request_id = next(self._request_ids) & 0xFFFFFFFF
-        self._sent_alone(sequence, body, request_id, now)
-        return frames.encode_frame(_REQUEST, request_id, body)
+        frame = requests.encode_single_request(request_id, self.session, sequence,
+                                               self.acknowledged, waiting[0])
+        self._sent_alone(sequence, frame[frames.HEADER_BYTES:], request_id, now)
+        return frame
 
     def _sent_alone(self, sequence: int, body: bytes, request_id: int, now: float) -> None:
         frame = _Frame(sequence, 1, body)

@@ -75,10 +75,7 @@ class Combined(NamedTuple):
             if results is None:
                 raise MalformedError("unexpected reply: a message id, but nothing was enqueued")
         except BaseException:
-            if session.unanswered:      # its request may still be executed, so do not reuse it
-                link.discard(slot)
-            else:
-                link.give_back(slot)
+            link.free_after_error(slot)
             raise
         link.give_back(slot)
         return results
