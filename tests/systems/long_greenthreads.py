@@ -55,7 +55,7 @@ assert Client(servers).queue("done").size().messages == {THREADS}
 """
 # The owner of a lock and a lease forks a child that lives on, and dies.
 FORKING = """
-import os, sys
+import os, select, sys
 client = Client(sys.argv[1])
 client.lock("report", ttl_s=1).acquire()
 messages = iter(client.queue("jobs").consume(lease_s=1))
@@ -118,7 +118,7 @@ class GreenThreadsTest(unittest.TestCase):
             jobs = client.queue("jobs")
             for name, patch in PATCHES.items():
                 jobs.enqueue(name)
-                program = "\n".join((patch, "import select", IMPORT, FORKING))
+                program = f"{patch}\n{IMPORT}\n{FORKING}"
                 with self.subTest(name), subprocess.Popen(
                         [sys.executable, "-W", "ignore", "-c", program, cluster.addresses[0]],
                         stdin=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as owner:
