@@ -9,6 +9,7 @@ from unittest import mock
 
 from raftnet.client import Client, NoAnswerError, RefusedError
 from raftnet.client.blocking.connection import send_promptly
+from raftnet.client.calls.steps import Command, read_id
 from raftnet.client.core import leadersearch
 from raftnet.client.core.replacement import ReplacingSession
 from raftnet.client.core.session import ClientSession
@@ -156,6 +157,30 @@ class PausingTest(unittest.TestCase):
         self.pause(60)
         self.assertEqual(resumed.queue().enqueue("b"), 2)
         self.assertEqual(self.cluster.messages(), [b"a", b"b", b"c", b"d"])
+
+    def enqueue_through_outage(self, outage_s):
+        """Send a request as a task does. It is executed, but its reply is lost in an outage."""
+        def resumes(error, _shard):
+            if not error.problem:       # it is no timeout
+                return False
+            self.pause(outage_s)
+            return True
+
+        self.queue.enqueue("a")
+        self.pause(20)
+        self.client.timeout_s = 0.3
+        self.node.script += [None, fakenode.SILENT_AFTER]
+        return self.client._perform(
+            Command(commands.encode_enqueue(b"default", [b"b"]), read_id, resumes=resumes))
+
+    def test_a_tasks_request_outlasts_an_outage(self):
+        self.assertEqual(self.enqueue_through_outage(500), 2)
+        self.assertEqual(self.cluster.messages(), [b"a", b"b"])
+
+    def test_a_tasks_request_does_not_run_again_after_its_session_has_expired(self):
+        with self.assertRaisesRegex(NoAnswerError, "outcome is no longer available"):
+            self.enqueue_through_outage(700)
+        self.assertEqual(self.cluster.messages(), [b"a", b"b"])
 
     def test_at_the_session_limit(self):
         for version in self.cluster.machine.state_version, 2:   # in 2, closed sessions count
