@@ -61,7 +61,7 @@ class CallSlot:
         self.waits = False                      # the request may wait at the node
         self.streaming = False                  # the future is resolved at each answer
         self.trouble: FailureState | None = None     # refusals of this call alone
-        self.turns: Turns | None = None         # the call's turn there ends with the call
+        self.turns: Turns | None = None         # where its call has taken a turn
         self.weight = 1                         # of that turn
         self._reply: Reply | None = None
 

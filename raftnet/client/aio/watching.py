@@ -157,7 +157,8 @@ class AsyncWatching(Outages):
                 if future.done():
                     future.result()
         except RaftnetError:
-            slot.future = None
+            if slot.future is future:           # after `close`, another call may have the slot
+                slot.future = None
             exchange.connection_lost()          # the next call requests the watch again
             raise
         if exchange.begun:
