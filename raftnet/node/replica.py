@@ -409,6 +409,11 @@ class Replica:
         self.state.raft.hard_state_durable(number)
         self._say()
 
+    def floor_synced(self) -> None:
+        """The disk has finished a sync of the floor, for which jobs had to wait."""
+        if self.state.raft is not None:
+            self.state.raft.restart_disk_clock()
+
     def _answer(self) -> None:
         """Tell watchers, answer reads, and let all answers leave."""
         state, reads, watches = self.state, self.reads, self.watches

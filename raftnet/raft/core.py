@@ -98,6 +98,7 @@ class Raft:
         # Jobs that are not durable: (job, when, epoch, last index, term, term of an own vote or 0).
         self._jobs: deque[tuple[Job, int, int, int, int, int]] = deque()
         self._job = jobs_made
+        self._disk_clock_ms = 0                     # no job counts as older than this
         self._handed_state = hard_state             # last given to the disk
         self.stable_term = hard_state.current_term  # term known durable
         self._own_vote_term = 0                     # own vote not yet in a job
@@ -134,8 +135,15 @@ class Raft:
     @property
     def disk_overdue(self) -> bool:
         """Whether the oldest disk job is late by an absolute time: not fit to lead."""
-        return (bool(self._jobs) and not self.disk_full
-                and self.now_ms - self._jobs[0][1] >= self.config.disk_overdue_ms)
+        if not self._jobs or self.disk_full:
+            return False
+        since_ms = max(self._jobs[0][1], self._disk_clock_ms)
+        return self.now_ms - since_ms >= self.config.disk_overdue_ms
+
+    def restart_disk_clock(self) -> None:
+        """The disk has finished other work, for which the jobs had to wait. Their time limit starts
+        again."""
+        self._disk_clock_ms = self.now_ms
 
     @property
     def disk_idle(self) -> bool:

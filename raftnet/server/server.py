@@ -317,6 +317,8 @@ class Server:
                                  "freed", level=ERROR)
             else:
                 self.actions.say("disk", "the disk has free space again", level=WARNING)
+        if progress.floor_synced:
+            self.replica.floor_synced()
         if progress.done != before.done:
             self.replica.durable(progress.done)
 

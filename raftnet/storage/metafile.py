@@ -21,13 +21,14 @@ The price is a second sync for each change of term or vote.
 
 The floor is where the log ended when the slot was written: (term, index) of an entry that was
 durable. A log that ends below it was cut or exchanged. It follows the log with every change and
-once a second, and is lowered before a conflicting tail is replaced by one that ends lower.
+as floorpace.py says, and is lowered before a conflicting tail is replaced by one that ends lower.
 
 identity is written once: "RNIDEN", u16 format, 16 bytes cluster id, u64 node id, CRC-32. It is
 renamed into place last when a cluster is founded or joined; that it is there means *history*.
 """
 
 import struct
+from collections.abc import Callable
 from contextlib import suppress
 from typing import NamedTuple
 from zlib import crc32
@@ -155,18 +156,20 @@ class MetaFile:
         assert 0 < node_id < 1 << 64
         self._change(self.state._replace(node_id=node_id))
 
-    def write_floor(self) -> None:
-        """Make `log_end` the floor; durable on return. Raises as set_hard_state."""
+    def write_floor(self, synced: Callable[[], None] = lambda: None) -> None:
+        """Make `log_end` the floor; durable on return. Calls `synced` after each sync. Raises as
+        set_hard_state."""
         if self.floor != self.log_end or self.is_interrupted:
-            self._change(self.state)
+            self._change(self.state, synced)
 
-    def _change(self, state: MetaState) -> None:
+    def _change(self, state: MetaState, synced: Callable[[], None] = lambda: None) -> None:
         floor_term, floor_index = self.log_end
         state = state._replace(sequence=self.state.sequence + 1, floor_term=floor_term,
                                floor_index=floor_index)
         self.is_interrupted = True
         for slot in range(len(SLOT_OFFSETS)):
             self._write_slot(slot, state)
+            synced()
         self.is_interrupted = False
         self.state = state
 

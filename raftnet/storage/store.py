@@ -390,12 +390,13 @@ class Store:
                 self._files.compact(job.compact, job.spares)
                 job.filed = True
 
-    def raise_floor(self) -> None:
+    def raise_floor(self, synced: Callable[[], None] = lambda: None) -> None:
         """Record in `meta` where the synced log ends, so that a start notices if it has become
-        shorter. This takes two syncs if the log has changed. Raises StorageError."""
+        shorter. This takes two syncs if the log has changed, and calls `synced` after each.
+        Raises StorageError."""
         with self.exchanging, suppress(DiskFullError):
             if self.cluster_id is not None:
-                self._meta.write_floor()
+                self._meta.write_floor(synced)
 
     def compaction_step(self, bytes_max: int = STEP_BYTES) -> bool:
         """Go on with the compaction that a job began: about `bytes_max` of the log are copied and

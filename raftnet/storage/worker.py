@@ -24,6 +24,7 @@ from typing import NamedTuple
 from raftnet.errors import DiskFullError, StorageError
 from raftnet.raft.types import HardState, Job
 from raftnet.storage.filecheck import FileCheck
+from raftnet.storage.floorpace import FloorPace
 from raftnet.storage.store import Store
 from raftnet.wire.durations import QUICK_S, Durations
 
@@ -36,9 +37,6 @@ SLOW_FOR_S = 5.0                # after that, all is written beside the loop for
 _SIGNALS_S = 0.5                # a signal that comes just before a wait does not end it: wait anew
 _WATCH_S = 0.05                 # between two looks whether the loop waits for the disk
 _TRUSTED_S = 0.1                # so long a look at the names of the files counts
-# A job that takes so long postpones the floor by a second. On such a disk, two more syncs would
-# make the next job overdue, and the leader would step down.
-_FLOOR_YIELDS_S = 0.5
 _USUAL_SHARE = 0.1              # of the newest job in the usual time
 LOST = -1                       # of `write`
 _LOOK, _WATCH = object(), object()      # among the jobs
@@ -51,6 +49,7 @@ class Progress(NamedTuple):
     voted: int = 0                  # the last one whose term and vote are; >= done
     full: bool = False              # the disk had no room at the last try
     failure: StorageError | None = None
+    floor_synced: bool = False      # a sync of the floor has just ended, and jobs waited for it
 
 
 class DiskWorker:
@@ -63,7 +62,7 @@ class DiskWorker:
         self._presence = presence       # None: of files that nobody else can reach
         self._looking = False           # `look` was called, and the thread has not begun to
         self._named_s = 0.0             # the names count as right until then
-        self._floor_second = 0          # of the monotonic clock: the floor waits for a later one
+        self._floor_pace = FloorPace()
         self._wake = wake
         self._jobs: queue.SimpleQueue = queue.SimpleQueue()     # for the other thread
         # How many of these, looks too; who runs the loop counts what is given. `_owed`: begun.
@@ -147,8 +146,7 @@ class DiskWorker:
         syncs.total += took_s
         if took_s > QUICK_S:
             syncs.note_slow(took_s)
-            if took_s >= _FLOOR_YIELDS_S:
-                self._floor_second = int(now_s) + 1
+            self._floor_pace.note_job(took_s, now_s)
         if took_s >= STUCK_S or self._usual_s > USUAL_S_MAX:
             self._beside_until_s = now_s + SLOW_FOR_S
 
@@ -159,7 +157,7 @@ class DiskWorker:
 
     def look(self) -> None:
         """Look whether the files are still there and as they were, and how much room there is;
-        behind the jobs that wait. Also raises the floor in `meta`, at most once a second."""
+        behind the jobs that wait. Also raises the floor in `meta`, if that is due."""
         if not self._looking:
             self._looking = True
             self._given += 1
@@ -270,10 +268,17 @@ class DiskWorker:
         return False
 
     def _raise_floor(self) -> None:
-        second = int(time.monotonic())
-        if second > self._floor_second:
-            self._floor_second = second
-            self._store.raise_floor()
+        began_s = time.monotonic()
+        if self._floor_pace.is_due(began_s):
+            self._store.raise_floor(self._tell_floor_synced)
+            self._floor_pace.note_floor(began_s, time.monotonic())
+
+    def _tell_floor_synced(self) -> None:
+        """The time that jobs spend waiting for the floor must not make them overdue. The loop hears
+        of each sync, so that it still notices a disk that hangs in one."""
+        if not self._jobs.empty():
+            self._tell(floor_synced=True)
+            self._wake()
 
     def _settle(self) -> None:
         """All that was given is done, where no compaction goes on."""

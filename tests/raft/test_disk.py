@@ -144,6 +144,20 @@ class DiskTest(RaftTestCase):
         core = cluster.core(1)
         self.assertEqual((core.current_term, core.voted_for, core.log.last_index), (1, 0, 1))
 
+    def test_a_job_that_waited_for_other_disk_work_gets_the_whole_time_limit(self):
+        cluster = Cluster([1, 2, 3])
+        cluster.elect(1)
+        cluster.slow_disks.add(1)
+        cluster.propose(1)
+        for _ in range(29):
+            cluster.beat()
+        cluster.core(1).restart_disk_clock()
+        for _ in range(29):
+            cluster.beat()
+        self.assert_leader(cluster, 1)
+        cluster.tick(100, 1)
+        self.assertEqual(cluster.core(1).role, Role.FOLLOWER)
+
     def test_leader_with_an_overdue_disk_steps_down(self):
         """Heartbeats would go on for ever and freeze the cluster [hashicorp/raft #503]."""
         cluster = Cluster([1, 2, 3])

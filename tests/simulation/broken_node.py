@@ -55,7 +55,7 @@ def _vote_then_term(real):
     return set_hard_state
 
 
-def _one_sync(meta, state):
+def _one_sync(meta, state, _synced=None):
     state = state._replace(sequence=meta.state.sequence + 1)
     for offset in SLOT_OFFSETS:
         meta._disk.write_at(meta._handle, offset, encode_slot(state))
