@@ -14,6 +14,7 @@ from datetime import UTC, datetime
 from raftnet.errors import RaftnetError, os_error_text
 from raftnet.security.generating import make_key_pair, write_private
 from raftnet.security.tls import server_context
+from raftnet.termination import cleanup_before_termination
 from raftnet.web.auth.crosssite import ALLOW, name_of
 
 _FILE_BYTES_MAX = 1024 * 1024
@@ -38,7 +39,8 @@ def load_context(folder: str, host: str, allowed: Iterable[str],
     certificate, key = paths_in(folder)
     if not os.path.lexists(certificate) and not os.path.lexists(key):
         names = _names(host, allowed)
-        _create(certificate, key, names)
+        with cleanup_before_termination():
+            _create(certificate, key, names)
         say(f"created a self-signed certificate for {', '.join(names)}: clients need "
             f"{certificate}, for example with curl --cacert")
     return read_context(folder)
@@ -124,7 +126,7 @@ def _create(certificate: str, key: str, names: list[str]) -> None:
         write_private(key, key_pem)
         try:
             write_private(certificate, certificate_pem)
-        except OSError:
+        except BaseException:
             os.remove(key)
             raise
         os.chmod(certificate, 0o644)        # clients need it

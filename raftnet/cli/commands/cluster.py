@@ -25,6 +25,7 @@ from raftnet.report import shardfindings, statusview, storeview, why as reasons
 from raftnet.report.backlogs import Backlogs, may_have_backlogs, read_backlogs
 from raftnet.report.clusterview import ClusterView, Finding, Look
 from raftnet.report.largestfindings import key_count
+from raftnet.termination import cleanup_before_termination
 from raftnet.wire.requests import NodeStatus
 
 COMMANDS = Commands()
@@ -223,7 +224,7 @@ def snapshot(client: Client, arguments: argparse.Namespace, output: Output) -> i
     "Save a consistent snapshot of the running cluster to a file. The backup includes every write "
     "acknowledged so far, and continues automatically if the leader changes. The --timeout is "
     "counted from the last byte received. If the file cannot be written, the command leaves no "
-    "file and exits with status 1.",
+    "file and exits with status 1. Ctrl-C, SIGTERM and SIGHUP also leave no file.",
     argument("path", metavar="FILE", type=kinds.file_name, help="the file to create; it is written "
              "as FILE.partial and renamed when it is complete"),
     local_option("back up this node's state instead of the leader's; it may be stale, but this "
@@ -236,7 +237,8 @@ def backup(client: Client, arguments: argparse.Namespace, output: Output) -> int
     if output.stderr.isatty():
         output.say(f"requesting a snapshot from {local or 'the leader'}")
     try:
-        held = client.backup(path, local, arguments.force, output.say)
+        with cleanup_before_termination():
+            held = client.backup(path, local, arguments.force, output.say)
     except NoAnswerError as error:
         if local is not None:
             raise

@@ -13,6 +13,7 @@ from raftnet.client.core.clocks import clock
 from raftnet.errors import MalformedError, RaftnetError
 from raftnet.report.jsonforms import text_object
 from raftnet.security.credentials import AWS_REGION, read_url, split_token
+from raftnet.termination import cleanup_before_termination
 from raftnet.wire.text.describevalues import describe_name
 
 COMMANDS = Commands()
@@ -37,7 +38,8 @@ COMMANDS.add("secret", (Section.CLUSTER, 8, "create the secret file that secures
 def new_secret(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Write a new secret file."""
     from raftnet.security.generating import create_secret  # slow to load, seldom needed
-    create_secret(arguments.file)
+    with cleanup_before_termination():
+        create_secret(arguments.file)
     if output.as_json:
         output.document({"file": arguments.file})
     elif output.for_people:

@@ -1,0 +1,42 @@
+"""Lets a command remove its unfinished files before a signal ends the process."""
+
+import contextlib
+import signal
+import threading
+from collections.abc import Iterator
+from types import FrameType
+
+# Windows has no SIGHUP.
+_SIGNALS = [getattr(signal, name) for name in ("SIGINT", "SIGTERM", "SIGHUP")
+            if hasattr(signal, name)]
+
+
+@contextlib.contextmanager
+def cleanup_before_termination() -> Iterator[None]:
+    """Turn SIGINT, SIGTERM and SIGHUP into an exception in the block, so that its cleanup runs.
+
+    The signal then has its usual effect, so a shell or systemd sees the usual exit status. A signal
+    that is ignored, as under nohup, stays ignored. Outside the main thread, this does nothing.
+    """
+    received: list[int] = []
+
+    def interrupt(number: int, frame: FrameType | None) -> None:
+        if not received:        # `timeout` sends its signal twice, which must not stop the cleanup
+            received.append(number)
+            # The process exits with this status if it is process 1 of a container, because the
+            # default action of a signal does not apply there.
+            raise SystemExit(128 + number)
+
+    previous = {}
+    if threading.current_thread() is threading.main_thread():
+        previous = {number: handler for number in _SIGNALS
+                    if (handler := signal.getsignal(number)) not in (signal.SIG_IGN, None)}
+    try:
+        for number in previous:
+            signal.signal(number, interrupt)
+        yield
+    finally:
+        for number, handler in previous.items():
+            signal.signal(number, handler)
+        if received:
+            signal.raise_signal(received[0])
