@@ -24,6 +24,8 @@ from raftnet.wire.text.limits import (SHORT_DISK, SHORT_DISK_ADVICE, SHORT_DISK_
 
 WARN_PERCENT = MemoryConfig().warn_percent
 BEHIND_ENTRIES = 1_000      # a node that moves and is no further behind is not worth a line
+# A restore moves the log index past this (storage/numbering.py). Writes would need years for that.
+_RESTORED_INDEX_MIN = 10**12
 IF_IT_EXITS = "If a node exits, its last line says what to do"
 _CHECK_LOG = "Check that node's log for errors or a slow disk"
 
@@ -104,7 +106,7 @@ def unheard(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
 
 
 def heal(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
-    """Nodes whose damaged files were set aside, where their cluster can still take them in."""
+    """Nodes whose damaged files were set aside, unless that has cost the quorum."""
     for address in healing_nodes(now) if now.view is not None else ():
         member = now.member_at(address)
         text = f"{address} moved its damaged files aside and is trying to rejoin"
@@ -112,11 +114,39 @@ def heal(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
             if now.needed <= len(now.voters) - len(lost_voters(now)):   # else: why.py
                 yield Finding("heals", f"{text}, which requires a leader", address=address)
             continue
-        if member is not None and member.voter:
+        persists = before is None or address in healing_nodes(before)
+        if member is None:
+            command = new_node_command(address, now.contact, has_data=True,
+                                       is_secured=now.look.has_credential)
+            yield Finding("not_taken_in", f"{address} moved its damaged files aside and cannot "
+                          "rejoin, because it is not a member: the cluster was restored, or the "
+                          "node was removed or has a new address", "If its address has changed, "
+                          "start it at the previous one. Otherwise stop it, keep its files, and "
+                          f"start it with a new data directory: {command}", persists, address)
+            continue
+        if member.voter:
             text += f"; {reachable_text(now)}"
         yield Finding("heals", text, "The node rejoins automatically and regains its role once it "
-                      "has caught up. If it does not, check its log",
-                      before is None or address in healing_nodes(before), address)
+                      "has caught up. If it does not, check its log", persists, address)
+
+
+def replaced_by_restore(now: ClusterView) -> Finding | None:
+    """Return the only finding if nodes of an old cluster run beside a cluster that was restored
+    later. Any advice that repairs the old cluster would give up the writes since the restore."""
+    views = now.look.views.values()
+    if not now.strangers or any(view.number for view in views):     # shardfindings.py has shards
+        return None
+    restored = max(now.strangers.values(), key=lambda status: status.last_index)
+    if restored.last_index <= max(_RESTORED_INDEX_MIN, now.view.last_index):
+        return None
+    old_nodes = ", ".join(status.address for status in now.nodes.values())
+    return Finding("several_clusters", f"{restored.address} belongs to the restored cluster "
+                   f"{restored.cluster_id.hex()[:8]}, but the older cluster "
+                   f"{now.cluster_id.hex()[:8]} is still running on {old_nodes}",
+                   "If the restored cluster replaces the older one, stop the older one's nodes, "
+                   "keep their files, and start each with a new data directory and --join "
+                   f"{restored.address}. If it does not, stop {restored.address} or remove it from "
+                   "the server list, and check again", address=restored.address)
 
 
 def full_disks(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:

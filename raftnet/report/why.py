@@ -23,6 +23,7 @@ from raftnet.report import clockfindings, findings, securing, shardfindings, sto
 from raftnet.report.backlogfindings import held_calls, old_messages
 from raftnet.report.clusterview import Finding, Look, ClusterView
 from raftnet.report.damagefindings import damaged_files, damaged_pages
+from raftnet.report.findings import replaced_by_restore
 from raftnet.report.kinds import LEADING
 from raftnet.report.largestfindings import key_count, largest_queues
 from raftnet.report.queuefindings import queue_notes
@@ -140,6 +141,8 @@ def explain(look: Look, earlier: Look | None = None, has_run: bool = False) -> l
         return shardfindings.of_shard(look.shard, [retired])
     if not look.answered:
         return shardfindings.of_shard(look.shard, [_nobody(look, has_run or bool(look.shard))])
+    if replaced := replaced_by_restore(now):
+        return [replaced]
     findings = [finding for rule in _RULES for finding in rule(now, before)]
     findings.sort(key=lambda finding: not finding.wrong)        # stable: the rules' order stays
     if not any(finding.wrong for finding in findings):

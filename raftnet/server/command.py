@@ -188,7 +188,8 @@ def _parser() -> argparse.ArgumentParser:
                         "the memory that the machine, container or ulimit allows)")
     parser.add_argument("--restore", metavar="PATH", type=_path,
                         help="create a single-node cluster from a backup file or from a stopped "
-                        "node's data directory; requires a new data directory")
+                        "node's data directory; requires a new data directory, so omit it when you "
+                        "restart the node")
     parser.add_argument("--accept-loss", action="store_true",
                         help="with --restore DIR: leave out the messages in damaged pages, and the "
                         "log from its first damaged entry on, and report what was lost")
@@ -305,8 +306,8 @@ def main(argv: list[str] | None = None, installed: bool = False,
         parser.error("--restore creates a single-node cluster and cannot be combined with --join "
                      "or --cluster: start the other nodes with --join afterwards")
     if arguments.accept_loss and not arguments.restore:
-        parser.error("--accept-loss needs --restore: pass the damaged directory to --restore, and "
-                     "a new one to --data")
+        parser.error("--accept-loss needs --restore: to restart a restored node, omit both; to "
+                     "restore, pass the damaged directory to --restore and a new one to --data")
     if arguments.join == address:
         parser.error("a node cannot join itself: pass another node's address to --join, or omit "
                      "--join to create a cluster")

@@ -261,6 +261,19 @@ class GrowingTest(PastingCase):
         self.say([self.new], "enqueue", "its own")
         self.replace(node, self.command_in(self.say(self.servers, "add", self.new)))
 
+    @runs("report/findings.py:heal")
+    def test_a_damaged_node_of_the_cluster_before_a_restore(self):
+        old = self.enterContext(LocalCluster(3)).start(WAIT_S)
+        old.wait_settled(WAIT_S)
+        old.stop(WAIT_S)
+        node = old.nodes[0]
+        self.new = node.address
+        directory = old.data_of(node.address)
+        Path(directory, "log").write_bytes(b"")
+        node.arguments = [node.address, "--data", directory, "--join", self.servers[0]]
+        node.start().wait_ready(WAIT_S)
+        self.replace(node, self.advised([*self.servers, self.new], "not_taken_in"))
+
     @runs("report/findings.py:outsiders")
     def test_a_node_that_is_added_removed_and_brought_back(self):
         node = self.start_other("--join", self.free_address())

@@ -71,6 +71,24 @@ class SoleNodeTest(unittest.TestCase):
             open_store(Disk(self.data), ["127.0.0.1:1"], self.node.address, lambda: 7, nothing, 0)
         self.assert_restarts()
 
+    def test_the_advice_at_the_restart_of_a_restored_node_keeps_its_newer_writes(self):
+        self.start()
+        self.cluster.stop(LIMIT_S)
+        old = self.data.rename(self.data.with_name("old"))
+        usual = self.node.arguments
+        self.node.arguments = [*usual, "--restore", str(old), "--accept-loss"]
+        self.cluster.start(LIMIT_S)
+        with Client(self.node.address, LIMIT_S) as client:
+            client.kv["newer"] = "write"
+        self.cluster.stop(LIMIT_S)
+        self.assertEqual(self.node.start().wait(LIMIT_S), 1)
+        self.assertIn("to restart its node with all its data, start it without --restore and "
+                      "--accept-loss.", self.node.last_line())
+        self.node.arguments = usual
+        self.assert_restarts()
+        with Client(self.node.address, LIMIT_S) as client:
+            self.assertEqual(client.kv_get("newer").value, b"write")
+
     def test_a_restore_never_writes_to_its_source(self):
         self.start()
         with Client(self.node.address, LIMIT_S) as client:

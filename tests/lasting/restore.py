@@ -90,7 +90,7 @@ class RestoreRun:
         """With the same command line it must not begin anew over what is there."""
         node.interrupt()
         status = node.start().wait(_LIMIT_S)
-        _one_line(node, status, "restore into a new data directory")
+        _one_line(node, status, "with all its data, start it without --restore.")
         at = node.arguments.index("--restore")
         del node.arguments[at:at + 2]
         if node.start().wait_ready().cluster_id != cluster_id:

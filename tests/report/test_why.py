@@ -413,10 +413,6 @@ class WhyTest(unittest.TestCase):
                           "to rejoin; 2 of 3 voters are reachable", "one more failure stops",
                           "check its log")
         self.assert_found(self.find(play, Play().look()), "all_well", "heals")     # came just now
-        play = Play()
-        self.heal(play, 7)              # and was removed meanwhile, as who it was
-        self.assert_found(self.find(play, play.look()), "heals")
-        self.assertNotIn(" reachable (", self.findings[0].line)
         play = Play(5)
         play.kill(1)
         self.heal(play, 2)
@@ -424,6 +420,29 @@ class WhyTest(unittest.TestCase):
         self.assert_found(self.find(play), "no_leader", "heals")
         self.assertIn("h:2 moved its damaged files aside and is trying to rejoin, which requires a "
                       "leader", self.findings[1].line)
+
+    def test_a_node_that_heals_is_promised_no_rejoin_unless_it_is_a_member(self):
+        play = Play()
+        self.heal(play, 7)
+        self.assert_found(self.find(play, play.look()), "not_taken_in")
+        self.assert_first(self.findings, "not_taken_in", "h:7 moved its damaged files aside and "
+                          "cannot rejoin", "keep its files", "h:7 --join h:1 --data NEW-DIRECTORY")
+        self.assertNotIn("automatically", self.findings[0].line)
+        self.assert_found(self.find(play, Play().look()), "all_well", "not_taken_in")
+
+    def test_a_restored_node_is_not_given_up_for_the_old_cluster(self):
+        restored_index = 2 * 10**12
+        play = Play()
+        self.answer(play, 3, cluster_id=OTHER, role="leader", last_index=restored_index,
+                    members=[MemberStatus(99, "h:3", True, True)])
+        self.assert_found(self.find(play), "several_clusters")
+        self.assert_first(self.findings, "several_clusters", "h:3 belongs to the restored cluster",
+                          "is still running on h:1, h:2", "a new data directory and --join h:3")
+        play.kill(2)
+        self.depose(play)
+        self.assert_found(self.find(play), "several_clusters")      # and no "start the missing"
+        play.node(1).last_index = play.node(1).stable_index = restored_index + 1    # the newer one
+        self.assert_found(self.find(play), "several_clusters", "no_quorum", "lone_founder")
 
     def test_a_quorum_without_those_that_heal(self):
         play = Play()

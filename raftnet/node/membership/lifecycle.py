@@ -415,7 +415,8 @@ class Lifecycle:
         foreign = hello.cluster_id != NO_CLUSTER        # else it asks to join itself
         if foreign:
             state.actions.say("join", "%s belongs to cluster %s, but this node's damaged files "
-                              "belong to cluster %s",
+                              "belong to cluster %s; if a restore has replaced that cluster, start "
+                              "this node with a new data directory and --join",
                               address, hello.cluster_id.hex()[:8], healing.cluster_id.hex()[:8],
                               level=WARNING)
         self._go_on_soon(asking)

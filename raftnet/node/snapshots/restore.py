@@ -48,8 +48,12 @@ def restore(disk, path: str, address: str, make_node_id: Callable[[], int], conf
     if the source is damaged.
     """
     if disk.exists(IDENTITY_NAME):      # before the directory is opened: it may be the source
-        raise StorageError(f"{disk.directory}: this directory already belongs to a cluster: "
-                           "restore into a new data directory")
+        options = "--restore"
+        if accepts_loss:
+            options += " and --accept-loss"
+        raise StorageError(f"{disk.directory}: this directory already belongs to a cluster: to "
+                           f"restart its node with all its data, start it without {options}. Only "
+                           "to create another cluster, restore into a new data directory")
     temporary = Disk(disk.directory)
     try:
         _restore(disk, os.path.abspath(path), address, make_node_id, config, report,
