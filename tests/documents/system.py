@@ -25,12 +25,29 @@ def unit_name(unit: str) -> str:
     return os.path.basename(unit.split()[1])
 
 
+def _settings(units: dict[str, str], name: str) -> dict[str, str]:
+    template, at, _ = name.partition("@")
+    return dict(re.findall(r"(?m)^(\w+)=(.*)$",
+                           units[f"{template}{at}.service"].replace("\\\n", "")))
+
+
+def make_state_directory(units: dict[str, str], name: str, var_lib: str) -> None:
+    """Create the StateDirectory of a service with a DynamicUser, and the link to it."""
+    settings = _settings(units, name)
+    if settings.get("DynamicUser") != "yes" or "StateDirectory" not in settings:
+        return
+    link = Path(var_lib, settings["StateDirectory"])
+    directory = Path(var_lib, "private", link.name)
+    directory.mkdir(parents=True, exist_ok=True)
+    if not link.is_symlink():
+        link.symlink_to(directory)
+
+
 def service(units: dict[str, str], name: str, etc: str) -> tuple[str, dict[str, str]]:
     """Return the command and the variables with which systemd starts the service of this name.
     `etc` is the folder that stands for /etc; a credential is read where its source is."""
-    template, at, instance = name.partition("@")
-    settings = dict(re.findall(r"(?m)^(\w+)=(.*)$",
-                               units[f"{template}{at}.service"].replace("\\\n", "")))
+    _, _, instance = name.partition("@")
+    settings = _settings(units, name)
     command = settings["ExecStart"].removeprefix("/opt/raftnet/bin/").replace("%i", instance)
     if "LoadCredential" in settings:
         credential, _, source = settings["LoadCredential"].partition(":")

@@ -3,7 +3,7 @@
 Rules: only addresses are changed, and where something lies. Where a page begins with other commands
 than those that start nodes, a cluster of three runs at the addresses that mqclient.py asks by
 itself, and the first one leads. Nodes and local clusters go on beside what follows, each as in a
-terminal of its own, to the end of the page. PID is the process of the first node,
+terminal of its own, to the end of the page or to a line `^C`. PID is the process of the first node,
 as the local cluster shows it. `systemctl` starts and stops what the page's units say. Each host has
 a /var/lib of its own, and all share one /etc. Every variable that a page sets is exported.
 """
@@ -45,6 +45,8 @@ _WEB_PLACE = f"{HOST}:8080"     # of a local cluster
 _SERVICE = re.compile(r"systemctl (enable --now|stop|restart) (raftnet\S+)")
 # A node runs in the background anyway, and the READMEs of releases have comments.
 _IGNORED_END = re.compile(r"( &)?(\s+# .*)?$")
+_CTRL_C = "^C\n"
+_ADDS_NODES = "raftnet members --set "      # so they belong to no cluster before it
 _BEFORE_NODES = ("raftnet secret new ", "NODES=")
 # The lines that `backup`, `add` and `members --set` print on stderr if they take over a second.
 _PROGRESS = re.compile(
@@ -147,6 +149,8 @@ class Terminal(contextlib.ExitStack):
         service, cluster = _SERVICE.match(step.command), _CLUSTER.match(step.command)
         if service:
             status, came = self._serve(*service.groups())
+        elif _NODE.match(step.command) and (step.shown or "").endswith(_CTRL_C):
+            status, came = self._run_until_ready(step.command)
         elif _NODE.match(step.command) or _WEB.match(step.command) or cluster and not cluster[2]:
             running = self._run_on(step.command, step.shown, self._environment)
             status, came = running.process.poll() or 0, running.text
@@ -187,6 +191,8 @@ class Terminal(contextlib.ExitStack):
 
     def _run(self, command: str) -> tuple[int, str]:
         """Its exit status, and what came."""
+        if command.startswith(_ADDS_NODES):
+            self._unready.clear()
         if not command.startswith(_BEFORE_NODES):
             self._begin()
         command, _, document = command.partition("\n")
@@ -279,6 +285,13 @@ class Terminal(contextlib.ExitStack):
                 if option == "--secret"]))
         return running
 
+    def _run_until_ready(self, command: str) -> tuple[int, str]:
+        """Start a node, press Ctrl-C once it serves, and return its exit status and output."""
+        running = self._run_on(command, None, self._environment)
+        self._begin()
+        running.stop()
+        return running.process.returncode, running.text + _CTRL_C
+
     def _start(self, words: list[str], environment: dict[str, str]) -> Running:
         descriptor, path = tempfile.mkstemp(dir=self.folder)
         with open(descriptor, "wb") as output:
@@ -299,10 +312,12 @@ class Terminal(contextlib.ExitStack):
 
     def _serve(self, verb: str, name: str) -> tuple[int, str]:
         """Do what systemd does with the page's unit."""
+        command, variables = system.service(self._units, name, self._etc)
+        var_lib = self._host(command)
         if name in self._services:
             self._services.pop(name).stop()
         if verb != "stop":
-            command, variables = system.service(self._units, name, self._etc)
+            system.make_state_directory(self._units, name, var_lib)
             running = self._run_on(command, None, self._of_services | variables)
             self._services[name] = running
             if running.process.poll() is not None:
