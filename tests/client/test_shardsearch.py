@@ -5,6 +5,7 @@ from types import SimpleNamespace
 
 from raftnet.client import Client, RefusedError
 from raftnet.client.core.leadersearch import LeaderSearch
+from raftnet.client.core.race import LeaderRace
 from raftnet.wire import requests, shards
 from raftnet.wire.auth import ROOT_GRANT
 from raftnet.wire.greeting import Sharding
@@ -41,6 +42,13 @@ class ShardSearchTest(unittest.TestCase):
         self.begin("a:1,b:1,c:1")
         self.assertIn("belongs to shard 2", str(self.greets("b:1", reply(2))))
         self.assertEqual(self.client.known_nodes, ["a:1", "a:2", "a:3"])
+
+    def test_the_first_servers_shard_is_found_by_its_ip_address(self):
+        self.begin("alias:1,b:1")
+        race = LeaderRace(self.search, 0.0)
+        race.found(race.take_due(0.0), [(0, 0, 0, "", ("a", 2))])
+        self.assertIn("belongs to shard 2", str(self.greets("b:1", reply(2))))
+        self.assertEqual(self.client._nodes.shard, 1)
 
     def test_a_long_list_is_tried_from_both_ends(self):
         self.begin("a:1,a:2,a:3,b:1,b:2,b:3")

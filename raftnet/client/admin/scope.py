@@ -25,7 +25,7 @@ def check_first_address(nodes: Nodes) -> None:
         return
     raise RefusedError(ErrorCode.BAD_REQUEST, f"this command concerns the shard of the first "
                        f"server, but {first} is not known as a node of shard {nodes.shard}, which "
-                       "has answered: list a running node of the intended shard first")
+                       "has answered: list only nodes of the intended shard")
 
 
 def check_no_other_shard(nodes: Nodes, addresses: Iterable[str], members: Iterable[str]) -> None:

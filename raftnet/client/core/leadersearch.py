@@ -282,8 +282,10 @@ class LeaderSearch:
         if leader and self.redirect:
             way = nodes.way_to(leader)
             if way != address and nodes.is_avoided(way, now):
-                way = nodes.unidentified_server(now)    # may be the leader, behind a mapped port
-            if way and way != address:
+                if nodes.has_unidentified_server(now):      # the leader, behind a mapped port?
+                    nodes.left(address, now)
+                    return Step(True, self._step(now))
+            elif way != address:
                 nodes.left(address, now)
                 if nodes.redirected is not None:
                     nodes.redirected(f"{address} is not the leader; redirecting to {way}")

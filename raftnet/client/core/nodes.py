@@ -45,6 +45,7 @@ class Nodes:
         self.asked_at = -math.inf               # when another shard was asked about this one
         self.is_suspect = False                 # a call found no leader, or another cluster
         self.learned: list[str] = []            # members that are not among the servers
+        self.first_resolved: list[str] = []     # the IP addresses of the first server, with port
         self._pinned: dict[str, bytes] = {}     # "cluster" -> the id that was seen first
         self._left: dict[str, float] = {}       # address -> when it last failed or was left
         self._avoided: dict[str, float] = {}    # address -> until when redirects to it are ignored
@@ -127,13 +128,10 @@ class Nodes:
         """Return whether another of the given servers has never been dialled."""
         return any(each != besides and each not in self._left for each in self.servers)
 
-    def unidentified_server(self, now: float) -> str:
-        """Return a given server that has never greeted and so may be any node, or "" if none
-        exists."""
-        for address in self.servers:
-            if address not in self._names and now >= self._avoided.get(address, 0.0):
-                return address
-        return ""
+    def has_unidentified_server(self, now: float) -> bool:
+        """Return whether a given server has never greeted, and so may be any node."""
+        return any(address not in self._names and not self.is_avoided(address, now)
+                   for address in self.servers)
 
     def is_avoided(self, address: str, now: float) -> bool:
         """Return whether the node failed just now. Others may still name it as the leader."""

@@ -90,7 +90,8 @@ class Routes:
         shard leads nowhere, because it may be a copy for a test."""
         home = self.home
         if home.cluster_id == NO_CLUSTER:
-            first = _first_cluster(home.servers, view.map, {address: cluster_id})
+            servers = [*home.servers[:1], *home.first_resolved, *home.servers[1:]]
+            first = _first_cluster(servers, view.map, {address: cluster_id})
             is_own = first in (b"", view.map.shards[view.number - 1].cluster_id)
             home.pin(cluster_id if is_own else first)
         if cluster_id != home.cluster_id:

@@ -1,0 +1,193 @@
+"""The rules of staggered dials, in the manner of RFC 8305, without I/O.
+
+A machine that is lost sends no reset, and the kernel of a frozen node still accepts connections.
+So a dial has a head start, after which the next address is dialled as well. The first node that
+sends a byte wins, and the other dials are closed. Until then a dial sends only the greeting, or the
+first record of a TLS handshake: requests and tokens go to the winner alone.
+
+A race belongs to its first address. If that address fails before any node has answered, the race
+ends with its error, and the caller continues as if no rival had been dialled.
+
+blocking/dialling.py and aio/dialling.py run a race. Times are those of `clock`, and are passed in.
+"""
+
+import math
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from raftnet.client.core import silences
+from raftnet.client.core.leadersearch import PAUSE_S_MAX, LeaderSearch
+from raftnet.client.core.networkerrors import NO_ANSWER, describe_os_error
+from raftnet.client.core.timeouts import ROUND_TRIPS, greeting_s
+from raftnet.wire.address import format_address
+
+HEAD_START_S_MIN = 0.05
+RIVALS_MAX = 6              # further nodes in one race
+RUNNING_MAX = 8             # attempts at once; a host name may have many IP addresses
+REDIAL_S = 1.0              # the pause before a rival that has failed is dialled again
+_OUTAGE_PART = 4            # a head start is at least the length of the outage, divided by this
+
+AddressInfo = tuple[Any, ...]       # one result of socket.getaddrinfo
+
+
+@dataclass(eq=False)
+class Attempt:
+    """A dial to one IP address of a node. Without `info`, it is the look-up of those addresses."""
+
+    address: str
+    info: AddressInfo | None = None
+    not_before: float = -math.inf
+    began: float = 0.0
+    connecting_s: float = 0.0
+    deadline: float = math.inf      # a look-up has only the limit of the system and of the call
+
+
+class Race:
+    """The attempts to open one connection: to each IP address of `first`, and then of each rival.
+
+    A dial has `dial_s` to connect, and as long again for the node's first byte."""
+
+    def __init__(self, first: str, dial_s: float, rivals: Sequence[str] = (),
+                 head_start_s: float = HEAD_START_S_MIN) -> None:
+        self.first = first
+        self.address = first        # the winner's, once there is one
+        self.has_winner = False
+        self.dial_s = dial_s
+        self.greeting_s = dial_s    # the limit for each further step of the winner's greeting
+        self.overtaken: list[str] = []      # the nodes that were still silent when another won
+        self._head_start_s = head_start_s
+        self._waiting = [Attempt(address) for address in (first, *rivals)]
+        self._running: list[Attempt] = []
+        self._next_at = -math.inf
+
+    # --- what to do
+
+    def take_due(self, now: float) -> Attempt | None:
+        """Return the attempt to start now, if there is one. No other is due until it has begun."""
+        if now < self._next_start():
+            return None
+        attempt = next(each for each in self._waiting if now >= each.not_before)
+        self._waiting.remove(attempt)
+        self._running.append(attempt)
+        self._next_at = math.inf
+        return attempt
+
+    def overdue(self, now: float) -> list[Attempt]:
+        """Return the attempts whose time is over. The caller reports them as failed."""
+        return [attempt for attempt in self._running if now >= attempt.deadline]
+
+    def wake_at(self) -> float:
+        """Return when an attempt will be due or overdue."""
+        return min([self._next_start(), *(attempt.deadline for attempt in self._running)])
+
+    def _next_start(self) -> float:
+        if not self._waiting or len(self._running) >= RUNNING_MAX:
+            return math.inf
+        return max(self._next_at, min(attempt.not_before for attempt in self._waiting))
+
+    # --- events
+
+    def began(self, attempt: Attempt, now: float) -> None:
+        """Start the attempt's head start. The time that this process took to prepare it, for
+        example to load `ssl`, is not the node's fault."""
+        attempt.began = now
+        if attempt.info is not None:
+            attempt.deadline = now + self.dial_s
+        self._next_at = now + self._head_start_s
+
+    def found(self, look_up: Attempt, infos: Sequence[AddressInfo]) -> None:
+        """Take the result of a look-up. Its first IP address is due at once. Those that were too
+        slow in earlier races go last."""
+        self._running.remove(look_up)
+        ordered = sorted(infos, key=lambda info: silences.overtaken_at.get(info[-1], -math.inf))
+        self._waiting[:0] = [Attempt(look_up.address, info) for info in ordered]
+        self._next_at = -math.inf
+
+    def connected(self, attempt: Attempt, now: float) -> None:
+        """Note that a dial has connected and sent its first bytes. If connecting took long, the
+        node is far away, and gets the time for another round trip."""
+        attempt.connecting_s = now - attempt.began
+        attempt.deadline = now + greeting_s(self.dial_s, attempt.connecting_s)
+        self._next_at = max(self._next_at, now + 2 * attempt.connecting_s)
+
+    def failed(self, attempt: Attempt, error: Exception, now: float) -> None:
+        """Make the next attempt due at once. Raises the error if it ends the race."""
+        self._running.remove(attempt)
+        self._next_at = -math.inf
+        address = attempt.address
+        if any(other.address == address for other in self._running + self._waiting):
+            return
+        if address == self.first:
+            raise error
+        self._waiting.append(Attempt(address, not_before=now + REDIAL_S))   # it may be restarting
+
+    def won(self, winner: Attempt) -> None:
+        """Note the first dial that a node has answered."""
+        self.address = winner.address
+        self.has_winner = True
+        self.greeting_s = greeting_s(self.dial_s, winner.connecting_s)
+        earlier = self._running[:self._running.index(winner)]
+        self.overtaken = [each.address for each in earlier if each.address != winner.address]
+        for attempt in earlier:
+            if attempt.info is not None:
+                silences.note(silences.overtaken_at, attempt.info[-1], winner.began)
+
+    def end(self, now: float) -> None:
+        """Note that the race is over: won, failed, or interrupted by the program."""
+
+
+class LeaderRace(Race):
+    """A link's next dial in its search for the leader, with the cluster's other nodes as rivals.
+
+    Followers must not hide a leader that is farther away. So a redirect has no rivals, a node that
+    has just reported no leader is no rival, and the head start grows during an outage."""
+
+    def __init__(self, search: LeaderSearch, now: float) -> None:
+        self._search = search
+        nodes = search.nodes
+        is_redirect = search.target is not None
+        first = search.next_address()
+        others = [each for each in dict.fromkeys(nodes.servers + nodes.learned) if each != first]
+        rivals = []
+        if not is_redirect:
+            rivals = [each for each in others if each != search.trouble.leaderless][:RIVALS_MAX]
+        head_start_s = max(HEAD_START_S_MIN, ROUND_TRIPS * nodes.timeouts.round_trip_s(first),
+                           min(PAUSE_S_MAX, search.outage_s(now) / _OUTAGE_PART))
+        # If all nodes are in the race, ending it early gains nothing, and they may be far away.
+        # But the link of a shard has the other shards to ask.
+        is_patient = nodes.only_one or rivals == others and not nodes.shard
+        super().__init__(first, nodes.timeouts.dial_s(first, is_patient), rivals, head_start_s)
+
+    def found(self, look_up: Attempt, infos: Sequence[AddressInfo]) -> None:
+        """Also record the IP addresses of the first server. They tell which shard the program
+        means, even if a node of another shard wins."""
+        super().found(look_up, infos)
+        nodes = self._search.nodes
+        if look_up.address == nodes.endpoint.address:
+            nodes.first_resolved = [format_address(*info[-1][:2]) for info in infos]
+
+    def failed(self, attempt: Attempt, error: Exception, now: float) -> None:
+        """Also record the rivals' failures, for the report that no node is reachable."""
+        nodes = self._search.nodes
+        if attempt.address != self.first:
+            nodes.not_reached(attempt.address, describe_os_error(error))
+        elif isinstance(error, TimeoutError):
+            for other in self._running:
+                nodes.not_reached(other.address, NO_ANSWER)
+        super().failed(attempt, error, now)
+
+    def end(self, now: float) -> None:
+        """Make later races begin with other nodes than those that did not answer."""
+        for address in self.overtaken:
+            self._search.nodes.left(address, now)
+        if not self.has_winner:
+            self._search.nodes.left(self.first, now)
+
+    def retry_first(self) -> bool:
+        """After the winner's greeting has failed: if it was a rival, send the link back to the
+        first address, alone, and return True. That node may be slow, but the right one."""
+        if self.address == self.first:
+            return False
+        self._search.target = self.first
+        return True
