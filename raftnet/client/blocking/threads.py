@@ -1,6 +1,7 @@
 """Starts threads from code that a signal handler may interrupt, singly or one for each shard."""
 
 import _thread
+import sys
 import threading
 from collections.abc import Callable, Sequence
 from typing import Any, TypeVar
@@ -21,6 +22,8 @@ def start_thread(thread: threading.Thread) -> None:
     Thread.start waits for an Event. An exception from a signal handler can leave that Event locked,
     or be replaced by a RuntimeError. So a helper thread, which runs no handlers, makes the call.
     """
+    if sys.is_finalizing():     # Python 3.11 would start a thread that never runs
+        raise NoThreadError("the interpreter is exiting")
     errors: list[Exception] = []
     done = threading.Lock()
     done.acquire()

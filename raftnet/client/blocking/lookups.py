@@ -1,0 +1,73 @@
+"""Finds the IP addresses of a node, without making the caller wait for a slow name server."""
+
+import socket
+import threading
+import weakref
+from collections.abc import Sequence
+
+from raftnet.client.blocking.threads import start_thread
+from raftnet.client.core.networkerrors import is_foreign
+from raftnet.client.core.process import Process, this_process
+from raftnet.client.core.race import AddressInfo
+from raftnet.errors import MalformedError
+from raftnet.wire.address import parse_address
+
+
+def numeric_infos(address: str) -> Sequence[AddressInfo]:
+    """Return the result of getaddrinfo if the host is an IP address, and nothing if it is a name.
+    Raises MalformedError if it is neither."""
+    try:
+        return socket.getaddrinfo(*parse_address(address), type=socket.SOCK_STREAM,
+                                  flags=socket.AI_NUMERICHOST)
+    except socket.gaierror:
+        return []
+    except UnicodeError as error:       # the IDNA codec rejects names such as a..b
+        raise MalformedError(f"{address} is not a valid address: {error}") from error
+
+
+class LookUp:
+    """The look-up of a host name. It runs in a thread, because getaddrinfo has no time limit."""
+
+    def __init__(self, address: str) -> None:
+        self.is_done = False
+        self._address = address
+        self._infos: Sequence[AddressInfo] = []
+        self._error: Exception | None = None
+        try:
+            self._thread = threading.Thread(target=self._run, name="raftnet look-up", daemon=True)
+            start_thread(self._thread)
+        except RuntimeError as error:       # this interpreter can start no such thread
+            if is_foreign(error):
+                raise
+            self._run()
+
+    def _run(self) -> None:
+        try:
+            self._infos = socket.getaddrinfo(*parse_address(self._address), type=socket.SOCK_STREAM)
+        except Exception as error:      # noqa: BLE001  # `result` raises it
+            self._error = error
+        self.is_done = True
+
+    def wait(self, seconds: float) -> None:
+        """Wait until the look-up is done, for at most this long."""
+        if not self.is_done:
+            self._thread.join(seconds)
+
+    def result(self) -> Sequence[AddressInfo]:
+        """Return the result of getaddrinfo, or raise its error."""
+        if self._error is not None:
+            raise self._error
+        return self._infos
+
+
+_running: weakref.WeakValueDictionary[tuple[Process, str], LookUp] = weakref.WeakValueDictionary()
+
+
+def look_up(address: str) -> LookUp:
+    """Start a look-up, or join the one that is running. So a name server that hangs costs one
+    thread for each name, however many calls give up on it."""
+    key = this_process(), address
+    found = _running.get(key)
+    if found is None or found.is_done:
+        found = _running[key] = LookUp(address)
+    return found
