@@ -1,0 +1,130 @@
+"""Runs a race of dials (core/race.py) with one task for each attempt.
+
+It uses only the `sock_` methods of the event loop, because Windows's loop has no `add_reader`.
+"""
+
+import asyncio
+import math
+import socket
+
+from raftnet.client.blocking.lookups import numeric_infos
+from raftnet.client.blocking.sockets import Dial
+from raftnet.client.core.clocks import clock
+from raftnet.client.core.endpoint import Endpoint
+from raftnet.client.core.networkerrors import NO_ANSWER
+from raftnet.client.core.race import AddressInfo, Attempt, Race
+from raftnet.errors import MalformedError
+from raftnet.wire.address import parse_address
+
+
+async def run_race(race: Race, endpoint: Endpoint) -> Dial:
+    """Return the winner's dial. Raises the first address's OSError or MalformedError."""
+    attempts = _Attempts(race, endpoint)
+    try:
+        while True:
+            attempts.end_overdue(clock())
+            attempts.start_due()
+            winner = await attempts.wait(race.wake_at() - clock())
+            if winner is not None:
+                return winner
+    except asyncio.CancelledError:
+        await attempts.cancel()         # the program may close its event loop next
+        raise
+    finally:
+        attempts.close()
+        race.end(clock())
+
+
+class _Attempts:
+    """The tasks of a race's running attempts."""
+
+    def __init__(self, race: Race, endpoint: Endpoint) -> None:
+        self._race = race
+        self._endpoint = endpoint
+        self._loop = asyncio.get_running_loop()
+        self._tasks: dict[Attempt, asyncio.Task[Dial | None]] = {}
+        self._changed = asyncio.Event()     # an attempt has begun or ended
+
+    def end_overdue(self, now: float) -> None:
+        for attempt in self._race.overdue(now):
+            _discard(self._tasks.pop(attempt))
+            self._race.failed(attempt, TimeoutError(NO_ANSWER), now)
+
+    def start_due(self) -> None:
+        if attempt := self._race.take_due(clock()):
+            task = asyncio.Task(self._run(attempt))     # never eager, whatever the task factory
+            task.add_done_callback(lambda _: self._changed.set())
+            self._tasks[attempt] = task
+
+    async def _run(self, attempt: Attempt) -> Dial | None:
+        if attempt.info is not None:
+            return await self._dial(attempt, attempt.info)
+        await self._look_up(attempt)
+        return None
+
+    def _began(self, attempt: Attempt) -> None:
+        self._race.began(attempt, clock())
+        self._changed.set()
+
+    async def _look_up(self, attempt: Attempt) -> None:
+        infos = numeric_infos(attempt.address)
+        if not infos:
+            self._began(attempt)
+            infos = await self._loop.getaddrinfo(*parse_address(attempt.address),
+                                                 type=socket.SOCK_STREAM)
+        self._race.found(attempt, infos)
+
+    async def _dial(self, attempt: Attempt, info: AddressInfo) -> Dial:
+        dial = Dial(self._endpoint, info)
+        try:
+            self._began(attempt)
+            await self._loop.sock_connect(dial.socket, dial.socket_address)
+            dial.send_opening()
+            self._race.connected(attempt, dial.sent_at)
+            answer = await self._loop.sock_recv(dial.socket, Dial.ANSWER_BYTES)
+            dial.take_answer(attempt.address, answer)
+        except BaseException:
+            dial.socket.close()
+            raise
+        return dial
+
+    async def wait(self, seconds: float) -> Dial | None:
+        """Wait until an attempt makes progress, and return the winner if there is one."""
+        self._changed.clear()
+        timer = None
+        if seconds < math.inf:
+            timer = self._loop.call_later(max(0.0, seconds), self._changed.set)
+        try:
+            await self._changed.wait()
+        finally:
+            if timer is not None:
+                timer.cancel()
+        for attempt in [each for each, task in self._tasks.items() if task.done()]:
+            try:
+                dial = self._tasks.pop(attempt).result()
+            except (OSError, MalformedError) as error:
+                self._race.failed(attempt, error, clock())
+                continue
+            if dial is not None:
+                self._race.won(attempt)
+                return dial
+        return None
+
+    async def cancel(self) -> None:
+        """Close all attempts, and wait until their tasks have ended."""
+        self.close()
+        if self._tasks:
+            await asyncio.wait(self._tasks.values())
+
+    def close(self) -> None:
+        if not self._loop.is_closed():      # else the tasks end when they are garbage collected
+            for task in self._tasks.values():
+                _discard(task)
+
+
+def _discard(task: asyncio.Task[Dial | None]) -> None:
+    """Cancel an attempt, or close its socket if it has been answered too."""
+    if task.cancel() or task.cancelled() or task.exception():
+        return
+    if dial := task.result():
+        dial.socket.close()
