@@ -96,12 +96,17 @@ def connect(place: Place) -> Client:
 
 def _first_status(endpoint: Endpoint) -> NodeStatus:
     """Return the status of the first server that answers, or raise the last one's error."""
-    for address in endpoint.servers[:-1]:
+    servers = endpoint.servers
+    for start in range(len(servers) - 1):
         with contextlib.suppress(ConnectionRefusedError, RefusedError):
-            return _first_status(endpoint.only(address))
+            return _status(endpoint.only(servers[start]), servers[start + 1:])
+    return _status(endpoint.only(servers[-1]), ())
+
+
+def _status(node: Endpoint, rivals: tuple[str, ...]) -> NodeStatus:
     try:
-        return decode_status(ask_node(endpoint.only(endpoint.servers[-1]), Kind.STATUS, b"",
-                                      Kind.STATUS_REPLY, clock() + _CONNECT_S_MAX, _CONNECT_S))
+        return decode_status(ask_node(node, Kind.STATUS, b"", Kind.STATUS_REPLY,
+                                      clock() + _CONNECT_S_MAX, _CONNECT_S, rivals))
     except NoAnswerError as error:
         raise ConnectionRefusedError(errno.ECONNREFUSED, str(error)) from error
 

@@ -14,7 +14,7 @@ from raftnet.client.blocking import link as links
 from raftnet.client.blocking.connection import Connection
 from raftnet.client.core import leadersearch, liveness, timeouts
 from raftnet.client.core.clocks import clock
-from raftnet.client.core.endpoint import Endpoint, endpoint_of
+from raftnet.client.core.endpoint import endpoint_of
 from raftnet.errors import ErrorCode, NoAnswerError
 from raftnet.wire import requests
 from raftnet.wire.frames import FrameReader, Kind, encode_frame
@@ -271,8 +271,12 @@ class TestSilence(LinkTest):
         self.leader.handlers[Kind.READ] = answer
         self.patch(timeouts, "CALL_S", 0.2)
         self.patch(timeouts, "CALL_ROUND_TRIPS", 1_000_000)
-        real_greeting = Endpoint.greeting   # it takes no time where the tests' clock stands still
-        self.patch(Endpoint, "greeting", lambda given: time.sleep(0.001) or real_greeting(given))
+        real_encode_hello = requests.encode_hello
+
+        def encode_slowly(hello: requests.Hello) -> bytes:
+            time.sleep(0.001)       # or the node's reply takes no time on the tests' clock
+            return real_encode_hello(hello)
+        self.patch(requests, "encode_hello", encode_slowly)
         with self.assertRaises(NoAnswerError):
             self.client(self.leader, timeout_s=0.2).queue().size()
         ready_at = clock() + 0.3
@@ -289,49 +293,6 @@ class TestSilence(LinkTest):
         far = self.stub(serve)
         self.assertEqual(links.ask_node(endpoint_of(far.address), Kind.READ, b"", Kind.READ_REPLY,
                                         clock() + 10.0, 0.5), b"far")
-
-
-class TestNames(unittest.TestCase):
-    """A name with several addresses, one of which swallows everything."""
-
-    def setUp(self):
-        full = socket.create_server(("127.0.0.1", 0), backlog=0)
-        self.addCleanup(full.close)
-        for _ in range(4):              # more than wait there: further ones are not even refused
-            waiting = socket.socket()
-            self.addCleanup(waiting.close)
-            waiting.setblocking(False)
-            waiting.connect_ex(full.getsockname())
-        self.good = socket.create_server(("127.0.0.1", 0))
-        self.addCleanup(self.good.close)
-        self.full = full
-
-    def connect(self, *servers: socket.socket, limit_s: float) -> socket.socket:
-        places = [(socket.AF_INET, socket.SOCK_STREAM, 0, "", server.getsockname())
-                  for server in servers]
-        with mock.patch.object(connections.socket, "getaddrinfo", lambda *_, **__: places):
-            sock = connections._connect("name.example:5001", limit_s)
-        self.addCleanup(sock.close)
-        return sock
-
-    def test_the_next_address_is_tried_after_a_timeout(self):
-        # Only the first address gets a short timeout: the kernel may delay any handshake.
-        with mock.patch.object(connections, "_remaining", side_effect=[0.2, 30.0]):
-            sock = self.connect(self.full, self.good, limit_s=30.0)
-        self.assertEqual(sock.getpeername(), self.good.getsockname())
-
-    def test_all_addresses_share_the_time(self):
-        given = []
-
-        def use_up(sock, where):
-            given.append(sock.gettimeout())
-            raise TimeoutError("timed out")
-        with mock.patch.object(socket.socket, "connect", use_up), \
-                mock.patch.object(connections, "clock", lambda: sum(given)), \
-                mock.patch.object(connections, "is_foreign", lambda error: False), \
-                self.assertRaises(TimeoutError):
-            self.connect(self.full, self.full, self.full, limit_s=30.0)
-        self.assertEqual(given, [10.0] * 3)
 
 
 class TestLeaving(LinkTest):

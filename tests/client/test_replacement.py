@@ -8,7 +8,7 @@ import unittest
 from unittest import mock
 
 from raftnet.client import Client, NoAnswerError, RefusedError
-from raftnet.client.blocking.connection import send_promptly
+from raftnet.client.blocking.sockets import send_promptly
 from raftnet.client.calls.steps import Command, read_id
 from raftnet.client.core import leadersearch
 from raftnet.client.core.replacement import ReplacingSession

@@ -78,6 +78,20 @@ class TestPatience(unittest.TestCase):
                     timeouts.measured("a", seconds)
                 self.assertAlmostEqual(timeouts.round_trip_s("a"), round_trip_s)
 
+    def test_a_node_that_thaws_does_not_lengthen_the_waits(self):
+        """One pause delays the probes of all connections, also the first to another node."""
+        self.timeouts.sampled("a", 0.001, now=1.0)
+        for address, seconds, now in (("a", 0.9, 10.0), ("a", 0.6, 10.01), ("b", 0.9, 20.0)):
+            self.timeouts.sampled(address, seconds, now)
+            self.assertEqual(self.timeouts.quiet_s(address), QUIET_S_MIN)
+
+    def test_a_path_that_stays_slow_lengthens_the_waits(self):
+        for seconds, now in ((0.001, 1.0), (0.9, 10.0), (0.001, 11.0), (0.9, 20.0)):
+            self.timeouts.sampled("a", seconds, now)
+        self.assertEqual(self.timeouts.quiet_s("a"), QUIET_S_MIN)
+        self.timeouts.sampled("a", 0.9, now=21.0)
+        self.assertEqual(self.timeouts.quiet_s("a"), ROUND_TRIPS * 0.9)
+
     def test_a_call_has_longer_where_greetings_take_long(self):
         timeouts = self.timeouts
         timeouts.greeted(0.5)

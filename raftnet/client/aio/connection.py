@@ -6,18 +6,18 @@ Rules: as in blocking/connection.py. Frames are buffered until `frames` or `subs
 import asyncio
 import contextlib
 import math
-import socket
 from collections.abc import Callable
 from typing import TYPE_CHECKING, cast
 
-from raftnet.client.blocking.connection import new_socket, send_promptly
+from raftnet.client.aio.dialling import run_race
+from raftnet.client.blocking.sockets import Dial
 from raftnet.client.core import authentication
 from raftnet.client.core.authentication import Frame
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.exchange import Read, refused_by
 from raftnet.client.core.networkerrors import describe_os_error
-from raftnet.client.core.timeouts import greeting_s
+from raftnet.client.core.race import Race
 from raftnet.errors import (
     FrameError,
     MalformedError,
@@ -25,7 +25,6 @@ from raftnet.errors import (
     PinError,
     RefusedError,
 )
-from raftnet.wire.address import parse_address
 from raftnet.wire.auth import ROOT_GRANT
 from raftnet.wire.frames import FrameReader
 from raftnet.wire.greeting import sharding_of
@@ -41,14 +40,15 @@ _READ_BYTES = 1 << 16
 class AsyncConnection(asyncio.BufferedProtocol):
     """A connection, greeted once `dial` returns it. Its public attributes match Connection's."""
 
-    def __init__(self, address: str, tls: "Tls | None" = None) -> None:
+    def __init__(self, address: str, won: Dial) -> None:
         self.address = address
         self.grant = ROOT_GRANT
         self.cluster_id = NO_CLUSTER
         self.name = ""
         self.sharding = 0
         self.round_trip_s = 0.0
-        self._tls = tls
+        self._tls = won.tls
+        self._first_answer = won.answer
         self._heard_at = 0.0
         self._written_bytes = 0
         self._stalled_at = math.inf     # bytes sent when more were waiting; see active_at
@@ -64,9 +64,12 @@ class AsyncConnection(asyncio.BufferedProtocol):
     # --- called by the event loop
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Keep the transport for writing."""
+        """Keep the transport for writing, and decode the answer that won the race."""
         # uvloop's transports have the methods of this class, but do not inherit from it.
         self._transport = cast(asyncio.Transport, transport)
+        size = len(self._first_answer)
+        self._buffer[:size] = self._first_answer
+        self.buffer_updated(size)
 
     def get_buffer(self, _: int) -> memoryview:
         """Return the read buffer. Without one, each read allocates 256 KiB: three system calls."""
@@ -142,18 +145,19 @@ class AsyncConnection(asyncio.BufferedProtocol):
 
     # --- dialling
 
-    async def _handshake(self, tls: "Tls") -> None:
-        self._write_raw(tls.handshake())
-        while not tls.is_established:
-            await self._changed()
-
-    async def _greet(self, endpoint: Endpoint) -> None:
-        if self._tls is None:
-            self.write(endpoint.greeting())
-        else:
+    async def _greet(self, endpoint: Endpoint, sent_at: float, step_s: float) -> None:
+        """Finish the greeting or the TLS handshake that the dial began at `sent_at`."""
+        if self._tls is not None:
+            async with _within(step_s):
+                while not self._tls.is_established:
+                    await self._changed()
+            sent_at = clock()
             self.write(authentication.auth_frame(self._tls) + endpoint.greeting())
-            self.grant = authentication.read_grant(self.address, await self._next_frame())
-        frame = await self._next_frame()
+        async with _within(step_s):
+            if self._tls is not None:
+                self.grant = authentication.read_grant(self.address, await self._next_frame())
+            frame = await self._next_frame()
+        self.round_trip_s = clock() - sent_at
         node = authentication.read_hello(endpoint, frame)
         self.cluster_id, self.name = node.cluster_id, node.address
         self.sharding = sharding_of(frame[2])
@@ -214,31 +218,21 @@ class AsyncConnection(asyncio.BufferedProtocol):
                 self._transport.abort()
 
 
-async def dial(endpoint: Endpoint, limit_s: float, dial_s: float = math.inf) -> AsyncConnection:
-    """Connect to the endpoint's first node and greet it. Times and errors are as in Connection."""
-    tls = authentication.start_tls(endpoint)
-    address, began = endpoint.address, clock()
-    connection = AsyncConnection(address, tls)
-    try:
-        sock = await _connect(address, min(limit_s, dial_s))
-    except UnicodeError as error:       # the IDNA codec rejects names such as a..b
-        raise MalformedError(f"{address} is not a valid address: {error}") from error
-    try:
-        send_promptly(sock)
-        await asyncio.get_running_loop().create_connection(lambda: connection, sock=sock)
-        step_s = greeting_s(dial_s, clock() - began)
-        if tls is not None:
-            async with _within(min(step_s, began + limit_s - clock())):
-                await connection._handshake(tls)
-        connected = clock()
-        async with _within(min(step_s, began + limit_s - connected)):
-            await connection._greet(endpoint)
-        connection.round_trip_s = clock() - connected
-    except BaseException:
-        connection.close()
-        if connection._transport is None:
-            sock.close()
-        raise
+async def dial(endpoint: Endpoint, limit_s: float, race: Race | None = None) -> AsyncConnection:
+    """Connect to the endpoint's first node, or to the winner of the race, and greet it. Times and
+    errors are as in Connection."""
+    race = race or Race(endpoint.address, math.inf)
+    async with _within(limit_s):
+        won = await run_race(race, endpoint)
+        connection = AsyncConnection(race.address, won)
+        try:
+            await asyncio.get_running_loop().create_connection(lambda: connection, sock=won.socket)
+            await connection._greet(endpoint.only(race.address), won.sent_at, race.greeting_s)
+        except BaseException:
+            connection.close()
+            if connection._transport is None:
+                won.socket.close()
+            raise
     return connection
 
 
@@ -261,35 +255,6 @@ async def _dial_patiently(endpoint: Endpoint, deadline: float) -> AsyncConnectio
 def _within(seconds: float) -> contextlib.AbstractAsyncContextManager:
     """Return an asyncio timeout; math.inf means no limit."""
     return asyncio.timeout(None if seconds == math.inf else max(0.0, seconds))
-
-
-async def _connect(address: str, limit_s: float) -> socket.socket:
-    """Try each address of the host in turn and return a connected socket. `limit_s` covers all
-    attempts, but not the name lookup, which has the system's own timeout."""
-    loop = asyncio.get_running_loop()
-    host, port = parse_address(address)
-    try:            # a numeric address needs no lookup, and so no thread
-        candidates = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM,
-                                        flags=socket.AI_NUMERICHOST)
-    except socket.gaierror:
-        candidates = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-    deadline = clock() + limit_s
-    while True:
-        family, kind, protocol, _, sockaddr = candidates.pop(0)
-        sock = new_socket(family, kind, protocol)
-        try:
-            sock.setblocking(False)
-            async with _within((deadline - clock()) / (len(candidates) + 1)):
-                await loop.sock_connect(sock, sockaddr)
-        except OSError:
-            sock.close()
-            if not candidates:
-                raise
-        except BaseException:
-            sock.close()
-            raise
-        else:
-            return sock
 
 
 class IdleConnections:

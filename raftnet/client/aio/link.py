@@ -24,6 +24,7 @@ from raftnet.client.core.leadersearch import FailureState, LeaderSearch, permane
 from raftnet.client.core.liveness import PROBE_ID, Liveness
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.process import this_process
+from raftnet.client.core.race import LeaderRace
 from raftnet.client.core.session import RETRY_ELSEWHERE, RETRY_HERE, Refusal
 from raftnet.client.core.shardsearch import LOCAL_MAP
 from raftnet.client.core.timeouts import (
@@ -381,14 +382,14 @@ class AsyncLink(LoopOwner, SlotPool):
 
     async def _connect(self) -> None:
         search = self.search
-        address = search.next_address()
+        race = LeaderRace(search, clock())
         await asyncio.sleep(search.dial_delay_s(clock()))
         search.dialling(clock())
-        self._dialled = address
-        dial_s = self.nodes.timeouts.dial_s(address, self.nodes.only_one)
+        self._dialled = race.first
+        dial_s = race.dial_s
         connection = None
         try:
-            connection = await dial(self.nodes.endpoint.only(address), math.inf, dial_s)
+            connection = await dial(self.nodes.endpoint, math.inf, race)
             stranger = None
             if search.shards.wants_map(connection):
                 read = Read(Kind.READ, LOCAL_MAP, Kind.READ_REPLY, PROBE_ID)
@@ -396,26 +397,30 @@ class AsyncLink(LoopOwner, SlotPool):
                 stranger = search.shards.take_map(connection, read.answer)
             stranger = stranger or search.stranger(connection)
         except (OSError, FrameError, MalformedError) as error:
-            if refused := search.locked_out(address, error, dial_s):
+            race.retry_first()
+            if refused := search.locked_out(race.address, error, dial_s):
                 self._refuse_all(refused)
                 return
             latest = max([slot.deadline for slot in self.in_flight.values()], default=0.0)
-            self._pause_s = search.not_reached(address, error, dial_s, clock(), latest)
+            self._pause_s = search.not_reached(race.address, error, dial_s, clock(), latest)
             return
         except RefusedError as error:
             if connection is not None:
                 connection.close()
+            if race.retry_first():
+                return
+            if connection is not None:
                 await self._ask_other_shard(math.inf)       # the shard may be elsewhere now
             self._refuse_all(error)
             return
         if stranger is not None:
             connection.close()
-            self._pause_s = search.failed(address, stranger, clock())
+            self._pause_s = search.failed(race.address, stranger, clock())
             return
         now = clock()
         search.arrived(connection, now)
         self._connection, self._write_now, self.nodes.grant = connection, True, connection.grant
-        self._liveness.connected(address, now)
+        self._liveness.connected(race.address, now)
         if self._liveness.needs_refresh(now):
             self._probe(now)
         connection.subscribe(self._on_frames, self._on_lost)
@@ -484,6 +489,11 @@ class AsyncLink(LoopOwner, SlotPool):
             self._connection, self._is_ready = None, False
         self._end_all()
 
+    async def wait_closed(self) -> None:
+        """Wait until a search that `close` has cancelled has closed its sockets."""
+        if self.is_closed and self._search_task is not None:
+            await asyncio.wait([self._search_task])
+
     def _end_all(self) -> None:
         for slot in list(self.in_flight.values()):
             self.end(slot, NoAnswerError("the client was closed", slot.exchange.known,
@@ -513,7 +523,8 @@ class AsyncLink(LoopOwner, SlotPool):
             self._end_overdue(now)
         if self._is_ready and self._liveness.needs_refresh(now):
             self._probe(now)
-        if self.in_flight:
+        # Calls may give up too early to find a node silent, so their requests are still watched.
+        if self.in_flight or self._is_ready and not self._write_now:
             at = math.inf
             if self._is_ready:
                 try:

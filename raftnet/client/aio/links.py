@@ -131,3 +131,5 @@ class Links:
         """Wait until the tasks that `close` cancelled have made their reports."""
         if self._tasks:
             await asyncio.wait(self._tasks)
+        for link in list(self.by_nodes.values()):
+            await link.wait_closed()

@@ -3,30 +3,23 @@
 Rules: deadlines are absolute times of `clock` (core/clocks.py). A lost or silent connection is an
 OSError, damaged bytes a FrameError; after either the connection is of no use. Which node to ask,
 and what to do then, is link.py's affair.
-
-After a fork the child closes its copies of all connections: they go on in the parent, and a node
-must notice when the parent ends. If the fork ran no handlers, the child does so at its first dial.
 """
 
 import contextlib
 import math
-import os
 import select
 import socket
-import sys
 import time
-import weakref
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
+from raftnet.client.blocking.dialling import run_race
 from raftnet.client.core import authentication
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.endpoint import Endpoint
-from raftnet.client.core.networkerrors import NO_ANSWER, is_foreign
-from raftnet.client.core.process import Process, this_process
-from raftnet.client.core.timeouts import greeting_s
-from raftnet.errors import MalformedError, PinError
-from raftnet.wire.address import parse_address
+from raftnet.client.core.networkerrors import NO_ANSWER
+from raftnet.client.core.race import Race
+from raftnet.errors import PinError
 from raftnet.wire.auth import ROOT_GRANT, Role
 from raftnet.wire.frames import FrameReader
 from raftnet.wire.greeting import sharding_of
@@ -38,51 +31,8 @@ if TYPE_CHECKING:
 READ_BYTES = 256 * 1024
 _FIRST_READ_BYTES = 8 * 1024        # until a read needs more: each running call has a connection
 _ENCRYPT_BYTES = 64 * 1024          # a large send is encrypted in pieces of this size
-_TCP_THIN_LINEAR_TIMEOUTS = 16      # linux/tcp.h: what is lost again is not sent ever later
 _POLL_MS_MAX = 2**31 - 1
 _CHECK_S = 0.01                     # no shard is removed and stopped within this time
-
-_sockets: "dict[Process, weakref.WeakSet[socket.socket]]" = {}
-
-
-def _close_inherited() -> None:
-    """Close the sockets that an ancestor of this process has opened."""
-    for process in list(_sockets):
-        if process != this_process():
-            for sock in list(_sockets.pop(process, ())):
-                _close_copy(sock)
-
-
-def _close_copy(sock: socket.socket) -> None:
-    sock.close()
-    # uvloop keeps the descriptor open, and may close it later. So its number must stay in use, and
-    # an unconnected socket takes the place of the connection.
-    if sock.fileno() >= 0:
-        with socket.socket(sock.family) as unconnected:
-            os.dup2(unconnected.fileno(), sock.fileno(), inheritable=False)
-
-
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_close_inherited)
-
-
-def new_socket(family: int, kind: int, protocol: int) -> socket.socket:
-    """One that the child of a fork closes."""
-    _close_inherited()
-    sock = socket.socket(family, kind, protocol)
-    _sockets.setdefault(this_process(), weakref.WeakSet()).add(sock)
-    return sock
-
-
-def send_promptly(sock: socket.socket) -> None:
-    """Frames leave at once, and soon again where a packet was lost."""
-    try:
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        if sys.platform == "linux":
-            sock.setsockopt(socket.IPPROTO_TCP, _TCP_THIN_LINEAR_TIMEOUTS, 1)
-    except OSError as error:        # WSL 1 and macOS may refuse what only helps
-        if error.errno is None:     # a signal handler's
-            raise
 
 
 class Connection:
@@ -96,12 +46,12 @@ class Connection:
     `round_trip_s`: what the greeting took.
 
     With a credential, a TLS handshake comes first, and has as much time as the greeting. The errors
-    of core/authentication.py are raised too. Without `greets`, no HELLO is sent.
+    of core/authentication.py are raised too. Without `greets`, no HELLO is sent. With a `race`, the
+    connection goes to its winner, and `dial_s` is the race's.
     """
 
     def __init__(self, endpoint: Endpoint, deadline: float, dial_s: float | None = None,
-                 greets: bool = True):
-        self.address = address = endpoint.address
+                 greets: bool = True, race: Race | None = None):
         self.round_trip_s = 0.0
         self.cluster_id = NO_CLUSTER
         self.name = ""                  # how the node calls itself: its address for other nodes
@@ -119,43 +69,39 @@ class Connection:
         self._read_buffer = memoryview(bytearray(_FIRST_READ_BYTES))
         self._early: list[tuple[int, int, bytes]] = []  # frames that came with the greeting
         self._wakes: list[socket.socket] = []           # see `woken_by`
-        tls = authentication.start_tls(endpoint)
-        began = clock()
-        limit = _remaining(deadline)
+        race = race or Race(endpoint.address, math.inf if dial_s is None else dial_s)
+        dial = run_race(race, endpoint, deadline, greets)
+        self._socket = dial.socket
         try:
-            self._socket = _connect(address, limit if dial_s is None else min(limit, dial_s))
-        except UnicodeError as error:   # what the encoding of host names says of a..b
-            raise MalformedError(f"{address} is not a valid address: {error}") from error
-        try:
-            self._socket.setblocking(False)
+            self.address = race.address
             # Windows has no poll, and eventlet removes it when it patches the module.
             self._new_poll = getattr(select, "poll", None)
             if self._new_poll:
                 self._poll = self._new_poll()   # not select(): descriptors may be above 1023
                 self._poll.register(self._socket, select.POLLIN)
-            send_promptly(self._socket)
-            step_s = math.inf if dial_s is None else greeting_s(dial_s, clock() - began)
-            if tls is not None:
-                self._handshake(tls, min(deadline, clock() + step_s))
-            connected = clock()
-            self._greet(endpoint, greets, min(deadline, connected + step_s))
-            self.round_trip_s = clock() - connected
+            if dial.tls is None:
+                self.take_back(dial.answer)
+                greeted_at = dial.sent_at
+            else:
+                self._handshake(dial.tls, dial.answer, min(deadline, clock() + race.greeting_s))
+                greeted_at = clock()
+            self._greet(endpoint.only(self.address), greets,
+                        min(deadline, clock() + race.greeting_s))
+            self.round_trip_s = clock() - greeted_at
         except BaseException:
             self._socket.close()
             raise
 
-    def _handshake(self, tls: "Tls", deadline: float) -> None:
-        self.send(tls.handshake(), deadline)
+    def _handshake(self, tls: "Tls", answer: bytes, deadline: float) -> None:
+        self.send(tls.handshake(answer), deadline)
         while not tls.is_established:
             if data := self._read(deadline):
                 self.send(tls.handshake(data), deadline)
         self._tls = tls
 
     def _greet(self, endpoint: Endpoint, greets: bool, deadline: float) -> None:
-        hello = endpoint.greeting() if greets else b""
-        if self._tls is None:
-            self.send(hello, deadline)
-        else:
+        if self._tls is not None:       # otherwise the dial has sent the greeting
+            hello = endpoint.greeting() if greets else b""
             self.send(authentication.auth_frame(self._tls) + hello, deadline)
             self.grant = authentication.read_grant(self.address, self._next_frame(deadline))
             self.reads_first = self._is_revocable = self.grant.role != Role.ROOT
@@ -307,19 +253,20 @@ class Connection:
 
 
 def dial_patiently(endpoint: Endpoint, deadline: float, dial_s: float | None = None,
-                   greets: bool = True) -> Connection:
-    """Return a Connection, for a caller that has no other node to try. A node that does not know
-    the token yet is dialled again, for `dial_s` or else until the deadline. A PinError is raised as
-    a RefusedError."""
+                   greets: bool = True, rivals: Sequence[str] = ()) -> Connection:
+    """Return a Connection, for a caller that does not search for the leader. A node that does not
+    know the token yet is dialled again, for `dial_s` or else until the deadline. A PinError is
+    raised as a RefusedError. One of the `rivals` may answer in place of a silent node."""
     last_try = deadline if dial_s is None else min(deadline, clock() + dial_s)
     while True:
         began = clock()
+        race = Race(endpoint.address, math.inf if dial_s is None else dial_s, rivals)
         try:
-            return Connection(endpoint, deadline, dial_s, greets)
+            return Connection(endpoint, deadline, greets=greets, race=race)
         except PinError as error:
-            raise authentication.mismatch(endpoint.address, error) from None
+            raise authentication.mismatch(race.address, error) from None
         except authentication.ExpiredHereError as error:
-            raise error.refusal(endpoint.address) from None
+            raise error.refusal(race.address) from None
         except authentication.TokenTooNewError:
             if not authentication.has_time_to_redial(began, clock(), last_try):
                 raise
@@ -331,28 +278,6 @@ def open_socket(endpoint: Endpoint, deadline: float) -> "tuple[socket.socket, Tl
     credential. AUTH has been answered, and no HELLO was sent. Raises as `dial_patiently` does."""
     connection = dial_patiently(endpoint, deadline, greets=False)
     return connection._socket, connection._tls
-
-
-def _connect(address: str, limit_s: float) -> socket.socket:
-    """A connected socket: the addresses of a name in turn, within that time for all of them. The
-    system's look-up of a name has its own time limit."""
-    host, port = parse_address(address)
-    places = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-    deadline = clock() + limit_s
-    while True:
-        family, kind, protocol, _, where = places.pop(0)
-        sock = new_socket(family, kind, protocol)
-        try:
-            sock.settimeout(_remaining(deadline) / (len(places) + 1))
-            sock.connect(where)
-            return sock
-        except OSError as error:
-            sock.close()
-            if not places or is_foreign(error):
-                raise
-        except BaseException:
-            sock.close()
-            raise
 
 
 def _remaining(deadline: float) -> float:

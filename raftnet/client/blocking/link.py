@@ -9,8 +9,10 @@ One thread a link, and one process: what a fork copied is refused.
 import contextlib
 import math
 import time
+from collections.abc import Sequence
 
 from raftnet.client.blocking.connection import Connection, dial_patiently
+from raftnet.client.core import silences
 from raftnet.client.core.authentication import revocation
 from raftnet.client.core.clocks import clock, session_clock
 from raftnet.client.core.endpoint import Endpoint
@@ -20,6 +22,7 @@ from raftnet.client.core.liveness import PROBE_ID, Liveness
 from raftnet.client.core.networkerrors import describe_os_error, is_foreign
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.process import FORKED, this_process
+from raftnet.client.core.race import LeaderRace
 from raftnet.client.core.session import RETRY_ELSEWHERE, RETRY_HERE, ClientSession, Refusal
 from raftnet.client.core.shardsearch import LOCAL_MAP
 from raftnet.client.core.timeouts import DIAL_S_MIN, LAST_TRY_S, ROUND_TRIPS
@@ -49,6 +52,7 @@ class Link:
         self.process = this_process()
         self.liveness = Liveness(nodes, clock())
         self._waited_s = 0.0                # in silence already, before the next turn
+        self._is_waiting = False                # nothing has come since something was sent
         self._refused = 0                       # by this connection's node: the newest code
 
     def sibling(self, address: str | None = None) -> "Link":
@@ -98,12 +102,15 @@ class Link:
             connection.take_back(received)
         except (OSError, FrameError) as error:
             session.single_unanswered(command, request_id, sent_at)
+            self._is_waiting = True
             self._failed(session, error, deadline)
             return None
         except BaseException:               # Ctrl-C: half a frame may have been sent
-            self.close()
+            self._is_waiting = True
+            self._give_up()
             raise
         session.single_unanswered(command, request_id, sent_at)
+        self._is_waiting = True
         self._waited_s = clock() - now
         return None
 
@@ -140,6 +147,7 @@ class Link:
             if liveness.needs_refresh(now):         # it leaves before the data, and covers no more
                 self._probe(connection, deadline, liveness.received_until)
             if data:
+                self._is_waiting = True
                 connection.send(data, deadline, self.timeouts.stall_s)
             if not block and not connection.readable:
                 return
@@ -161,7 +169,7 @@ class Link:
             self._failed(exchange, error, deadline)
             return
         except BaseException:               # Ctrl-C: half a frame may have been sent
-            self.close()
+            self._give_up()
             raise
         if revoked is not None:
             self._drop(exchange)
@@ -173,7 +181,7 @@ class Link:
     def _failed(self, exchange, error: Exception, deadline: float) -> None:
         """It was raised while the connection was used, and is being handled."""
         if is_foreign(error):               # a time limit of the caller's, not of the network
-            self.close()
+            self._give_up()
             raise error
         if clock() < deadline:              # else it is our time that is up, not the node's fault
             self._lost(exchange, error, deadline)
@@ -192,13 +200,17 @@ class Link:
                 self._probe(connection, deadline, session_clock())
             until = min(deadline, liveness.check(clock()))
             try:
-                return connection.receive(until)
+                received = connection.receive(until)
             except TimeoutError as error:
                 now = clock()
                 if now >= deadline or is_foreign(error):
                     raise
+            else:
+                self._is_waiting = False
+                return received
 
     def _probe(self, connection: Connection, deadline: float, covers: float) -> None:
+        self._is_waiting = True
         connection.send(self.liveness.probe, deadline, self.timeouts.stall_s)
         self.liveness.probed(clock(), covers)
 
@@ -242,13 +254,13 @@ class Link:
 
     def _connect(self, exchange, deadline: float) -> bool:
         search, connection = self.search, None
-        address = search.next_address()
+        race = LeaderRace(search, clock())
         self._pause(search.dial_delay_s(clock()), deadline)
         search.dialling(clock())
-        self._dialled = address
-        dial_s = self.timeouts.dial_s(address, self.nodes.only_one)
+        self._dialled = race.first
+        dial_s = race.dial_s
         try:
-            connection = Connection(self.nodes.endpoint.only(address), deadline, dial_s)
+            connection = Connection(self.nodes.endpoint, deadline, race=race)
             stranger = None
             if search.shards.wants_map(connection):
                 limit_s = max(dial_s, ROUND_TRIPS * connection.round_trip_s)
@@ -257,17 +269,23 @@ class Link:
         except (OSError, FrameError, MalformedError) as error:
             if is_foreign(error):
                 raise
-            if refused := search.locked_out(address, error, dial_s):
+            race.retry_first()
+            if refused := search.locked_out(race.address, error, dial_s):
                 self._fail(exchange, refused.code, str(refused), None)
-            self._pause(search.not_reached(address, error, dial_s, clock(), deadline), deadline)
+            pause_s = search.not_reached(race.address, error, dial_s, clock(), deadline)
+            self._pause(pause_s, deadline)
             return False
         except RefusedError as error:
             if connection is not None:
                 connection.close()
+            if race.retry_first():
+                return False
+            if connection is not None:
                 self._ask_other_shard(math.inf, deadline)       # the shard may be elsewhere now
                 if self._leaves(exchange):
                     return False
             self._fail(exchange, error.code, str(error), error.leader)
+        address = race.address
         if stranger is not None:
             connection.close()
             self._pause(search.failed(address, stranger, clock(), deadline), deadline)
@@ -277,6 +295,7 @@ class Link:
         self.liveness.connected(address, clock())
         self._refused = 0
         self._waited_s = 0.0
+        self._is_waiting = False
         return True
 
     def _react(self, exchange, refusal: Refusal, deadline: float) -> None:
@@ -299,6 +318,8 @@ class Link:
     def _lost(self, exchange, error: Exception, deadline: float) -> None:
         """The connection ended, brought damage, or was silent for too long."""
         address = self.connection.address
+        if isinstance(error, TimeoutError):
+            silences.note(silences.unanswered_at, address, clock())
         self._drop(exchange)
         self._pause(self.search.failed(address, error, clock(), deadline, dialled=False), deadline)
 
@@ -319,12 +340,27 @@ class Link:
 
     def _out_of_time(self, exchange) -> None:
         self.nodes.is_suspect |= not self.search.is_healthy
-        self.close()
+        self._give_up()
         raise self.search.trouble.out_of_time(exchange)
+
+    def _give_up(self) -> None:
+        """Close the link of a call that has timed out or was interrupted. Its time may have been
+        too short to find the node silent, so a missing answer is enough to avoid the node."""
+        if self.connection is not None and self._is_waiting:
+            silences.note(silences.unanswered_at, self.address, clock())
+            self.nodes.left(self.address, clock())
+        self.close()
 
     def _fail(self, exchange, code: int, text: str, leader: str | None) -> None:
         self.close()
         raise permanent_error(exchange, code, text, leader)
+
+    def leave_silent_node(self) -> None:
+        """Close an idle connection if another link has found its node silent since its last use."""
+        silent_at = silences.unanswered_at.get(self.address, -math.inf)
+        if self.connection is not None and silent_at > self.liveness.heard_at:
+            self.nodes.left(self.address, silent_at)
+            self.close()
 
     def close(self) -> None:
         """End the connection; the next turn dials anew, as if nothing had happened."""
@@ -335,16 +371,17 @@ class Link:
 
 
 def ask_node(endpoint: Endpoint, kind: int, body: bytes, reply_kind: int, deadline: float,
-             usual_s: float | None = None) -> bytes:
+             usual_s: float | None = None, rivals: Sequence[str] = ()) -> bytes:
     """Ask the endpoint's first node once, on a new connection, and return the reply's body. With
     `usual_s` it has that time, and more only if connecting and the greeting show that it is far.
+    If it is silent, one of the `rivals` may be asked instead.
 
     Raises NoAnswerError or RefusedError.
     """
     address, read = endpoint.address, Read(kind, body, reply_kind, 1)
     connection, began = None, clock()
     try:
-        connection = dial_patiently(endpoint, deadline, usual_s)
+        connection = dial_patiently(endpoint, deadline, usual_s, rivals=rivals)
         if usual_s is not None:
             far_s = ROUND_TRIPS * connection.round_trip_s
             deadline = min(deadline, max(began + usual_s, clock() + far_s))

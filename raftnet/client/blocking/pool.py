@@ -25,6 +25,7 @@ from raftnet.client.core.replacement import (
     session_after,
 )
 from raftnet.client.core.session import ClientSession, new_session
+from raftnet.client.core.silences import unanswered_at
 from raftnet.client.core.slotsessions import SlotSessions
 from raftnet.errors import RaftnetError
 from raftnet.wire import commands
@@ -52,6 +53,7 @@ class Channel:
         """Close the session, if connected, and the connection. `wait` waits for the node's answer.
         A session that is not closed expires by itself. The `others` are closed too."""
         link, session = self.link, self.session
+        link.leave_silent_node()
         with contextlib.suppress(RaftnetError):
             sessions = others.closing(SESSION_IDLE_S) if others and link.connection else []
             if session.acknowledged and session_clock() - self.session_used < SESSION_IDLE_S:
@@ -99,6 +101,8 @@ class Pool:
             channel = free.pop()
         except IndexError:
             channel = Channel(self._link.sibling(), self.new_session(), session_clock(), turns)
+        if unanswered_at:
+            channel.link.leave_silent_node()
         if deadline is not None:
             turns.running.add(channel.turn)
         now = channel.used = session_clock()

@@ -242,7 +242,7 @@ class LeaderSearch:
     def arrived(self, met: Greeted, now: float) -> None:
         """Record a new connection."""
         nodes = self.nodes
-        nodes.timeouts.measured(met.address, met.round_trip_s)
+        nodes.timeouts.sampled(met.address, met.round_trip_s, now)
         nodes.timeouts.greeted(met.round_trip_s)
         nodes.reached(met.address, met.name)
         self._arrived = now

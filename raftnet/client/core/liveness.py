@@ -30,10 +30,10 @@ class Liveness:
         self.is_probing = False         # a probe is in flight
         self.backoff = 1.0              # factor on the quiet period
         self.received_until = 0.0       # the node has all sent before this; by session_clock
+        self.heard_at = now             # silence is counted from this time
         self._nodes = nodes
         self._half_closes = half_closes
         self._address = ""
-        self._heard_at = now
         self._doubted_at: float | None = None       # since when only the probe's time is left
         self._probed_at: float | None = None        # None: the reply is no round-trip sample
         self._probe_covers = 0.0
@@ -41,12 +41,12 @@ class Liveness:
     def connected(self, address: str, now: float) -> None:
         """Start over with a new connection."""
         self._address, self.is_probing, self.backoff = address, False, 1.0
-        self._heard_at, self._doubted_at = now, None
+        self.heard_at, self._doubted_at = now, None
 
     def heard(self, at: float) -> None:
         """Count silence from this time: bytes arrived then, or nothing was expected before."""
-        if at > self._heard_at:
-            self._heard_at, self._doubted_at = at, None
+        if at > self.heard_at:
+            self.heard_at, self._doubted_at = at, None
 
     def hurry(self) -> None:
         """End the back-off, because a request was sent or answered."""
@@ -63,7 +63,7 @@ class Liveness:
     def check(self, now: float) -> float:
         """Return when to check again. Raises TimeoutError if the node is silent."""
         if self._half_closes:
-            limit = self._heard_at + HALF_CLOSED_S
+            limit = self.heard_at + HALF_CLOSED_S
         else:
             if self._doubted_at is None:
                 if now < (quiet_until := self._quiet_until()) or not self.is_probing:
@@ -77,13 +77,13 @@ class Liveness:
     def _quiet_until(self) -> float:
         usual_s = self._nodes.timeouts.quiet_s(self._address)
         if self.backoff == 1.0:         # nearly always
-            return self._heard_at + usual_s
-        return self._heard_at + max(usual_s, min(QUIET_S_MAX, usual_s * self.backoff))
+            return self.heard_at + usual_s
+        return self.heard_at + max(usual_s, min(QUIET_S_MAX, usual_s * self.backoff))
 
     def is_stale(self, now: float) -> bool:
         """Return whether a connection to a shard was unused for so long that a new one is safer. A
         command that is sent to a machine that is gone can never go to another shard."""
-        return bool(self._nodes.shard) and now > max(self.refresh_at, self._heard_at) + IDLE_S
+        return bool(self._nodes.shard) and now > max(self.refresh_at, self.heard_at) + IDLE_S
 
     @property
     def probe(self) -> bytes:
@@ -111,6 +111,6 @@ class Liveness:
         self.is_probing, self.received_until = False, self._probe_covers
         self.backoff *= 2
         if self._probed_at is not None:
-            self._nodes.timeouts.measured(self._address, now - self._probed_at)
+            self._nodes.timeouts.sampled(self._address, now - self._probed_at, now)
         if self._nodes.endpoint.redirect:
             self._nodes.learn([member.address for member in requests.decode_status(body).members])

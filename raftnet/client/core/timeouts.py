@@ -24,6 +24,7 @@ QUIET_S_MAX = 3.0           # a node that answers, but has nothing to say yet, i
 ROUND_TRIPS = 4             # a wait holds so many: packets are lost, and sent again late
 SAMPLES_TRUSTED = 4         # of an address, against what the others are like
 PAUSE_FACTOR = 10           # one sample so many times as long as the next one was a pause
+NEAR_S = 0.1                # up to this round trip, all waits are at their minimum
 _ADDRESSES_MAX = 64
 _UNKNOWN = (0.0, 0, 0.0)
 
@@ -39,6 +40,7 @@ class Timeouts:
     def __init__(self):
         # By address: smoothed, samples, and the smoothed one before the last sample raised it.
         self._round_trips: dict[str, tuple[float, int, float]] = {}
+        self._pause_ended_at: dict[str, float] = {}     # by address; see `sampled`
         self._factor = 1.0
         self._waits: dict[tuple[str, float], float] = {}        # worked out since the last change
         self.follows = True         # nobody set a time limit for calls
@@ -57,6 +59,18 @@ class Timeouts:
         old = self.extra_s
         if self.follows:
             self.extra_s = extra_s if extra_s > old else old + (extra_s - old) / 4
+
+    def sampled(self, address: str, seconds: float, now: float) -> None:
+        """Take a round trip that has just ended, unless the node may only have been paused.
+
+        If a near node suddenly seems far, that counts only once an exchange that began afterwards
+        is slow too. Otherwise a leader that thaws would delay the detection of the next failure."""
+        if 0.0 < self.round_trip_s(address) <= NEAR_S < seconds:
+            pause_ended_at = self._pause_ended_at.setdefault(address, now)
+            if now - seconds < pause_ended_at:
+                return
+        self._pause_ended_at.pop(address, None)
+        self.measured(address, seconds)
 
     def measured(self, address: str, seconds: float) -> None:
         """A round trip to that node. It rises at once with a longer one and falls slowly. A rise
