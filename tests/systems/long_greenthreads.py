@@ -52,6 +52,13 @@ with ThreadPoolExecutor({THREADS}) as threads:
 
 # A new client finds the dead leader first.
 assert Client(servers).queue("done").size().messages == {THREADS}
+
+# A new client passes a silent node and looks up names, although a dial may take an hour.
+from raftnet.client.core import timeouts
+timeouts.DIAL_S_MIN = timeouts.TIMEOUT_S_MAX = 3600
+with socket.create_server(("127.0.0.1", 0)) as silent:
+    names = f"127.0.0.1:{{silent.getsockname()[1]}},{{servers}}".replace("127.0.0.1", "localhost")
+    assert Client(names).queue("done").size().messages == {THREADS}
 """
 # The owner of a lock and a lease forks a child that lives on, and dies.
 FORKING = """

@@ -61,6 +61,20 @@ async def main():
         print(first.text, [each.id for each in await queue.dequeue_many(3000)] == ids[1:])
 asyncio.run(main())
 """
+# A dial may take an hour, so only staggered dials get past the listener that never answers.
+SILENT = """
+import asyncio, socket
+from raftnet import AsyncClient, Client
+from raftnet.client.core import timeouts
+timeouts.DIAL_S_MIN = timeouts.TIMEOUT_S_MAX = 3600
+silent, node = socket.create_server(("127.0.0.1", 0)), Client().endpoint
+endpoint = node.at([f"localhost:{silent.getsockname()[1]}", "127.0.0.1:1", node.address])
+async def main():
+    async with AsyncClient(endpoint) as client:
+        print((await client.queue("shop/silent").dequeue()).text)
+Client(endpoint).queue("shop/silent").enqueue("passed")
+asyncio.run(main())
+"""
 PATH = """
 from pathlib import Path
 from shop import app
@@ -107,6 +121,9 @@ class WineTest(unittest.TestCase):
 
     def test_the_asyncio_client(self):
         self.assertEqual(self.call("-c", ASYNC), ["0", "True"])
+
+    def test_both_clients_pass_a_silent_node(self):
+        self.assertEqual(self.call("-c", SILENT), ["passed"])
 
     def test_the_command_line(self):
         self.call("-m", "raftnet", "enqueue", "-q", "shop/lines", "-",
