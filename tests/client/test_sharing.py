@@ -1,5 +1,6 @@
 """One Client for many: threads, children of a fork, signal handlers that raise."""
 
+import dis
 import gc
 import os
 import pickle
@@ -201,6 +202,9 @@ class InterruptTest(SharingTest):
             nonlocal left
             if "raftnet" not in frame.f_globals["__name__"]:
                 return None
+            # No signal handler runs at this instruction. An error there would corrupt sys.exc_info.
+            if dis.opname[frame.f_code.co_code[frame.f_lasti]] == "PUSH_EXC_INFO":
+                return strike
             left -= event == "line"
             if not left:
                 raise kind("struck")
@@ -230,6 +234,7 @@ class InterruptTest(SharingTest):
             struck += 1
             self.queue.enqueue("after")
         self.assertGreater(place, 100)
+        self.assertIsNone(sys.exception())
         self.assertEqual(self.cluster.messages().count(b"after"), struck)
 
     @unittest.skipUnless(hasattr(signal, "SIGALRM"), "this system has no SIGALRM")

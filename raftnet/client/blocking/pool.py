@@ -48,6 +48,7 @@ class Channel:
         self.session_used = used    # the same, or when that write stopped waiting at the node
         # Stands for its call in `turns`. The turn ends even if an interrupt loses the channel.
         self.turn = weakref.ref(self, turns.running.discard)
+        hash(self.turn)             # `discard` needs it, and a dead reference cannot compute it
 
     def end(self, deadline: float, wait: bool = True, others: SlotSessions | None = None) -> None:
         """Close the session, if connected, and the connection. `wait` waits for the node's answer.
