@@ -126,12 +126,14 @@ class _LeaseKeeper:
         if not self._held:
             self._thread.end()
 
-    def _extend(self) -> None:
+    def _extend(self) -> float | None:
+        """Extend the leases, and return the pause before the next extension."""
         if self._has_left and (not self._held or self._client._pool is not self._pool):
             self._thread.end()
-            return
+            return None
         for command in self._held.extensions():
             try:
                 self._client._perform(command)
             except RaftnetError as error:
                 self._held.extension_failed(error)
+        return self._loop.extension_pause_s

@@ -9,7 +9,7 @@ from typing import Any, Self
 
 from raftnet.client.blocking.repeating import RepeatingThread
 from raftnet.client.blocking.stopping import END_S
-from raftnet.client.blocking.threads import start_thread
+from raftnet.client.blocking.threads import NoThreadError, start_thread
 from raftnet.client.calls.locks import LockClaim
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.process import this_process
@@ -20,6 +20,9 @@ from raftnet.client.watching import GONE
 from raftnet.errors import NoAnswerError, RaftnetError
 
 _RETRY_S = 0.1
+# Per time to live. The watchdog stops a command well before its lock expires, so with a Lock's
+# interval too little time would be left for a failover.
+_COMMAND_RENEWALS = 10
 
 
 class Lock(LockState):
@@ -44,7 +47,7 @@ class Lock(LockState):
         if not self._take(claim, end):
             return False
         self._note_acquired(claim)
-        self._renewing = RepeatingThread(lambda: self._renew(claim), self._renew_every_s,
+        self._renewing = RepeatingThread(lambda: self._renew(claim), self._renewal_pause_s(claim),
                                          "raftnet lock")
         try:
             self._renewing.start()
@@ -94,14 +97,23 @@ class Lock(LockState):
                     return True
         return False
 
-    def _renew(self, claim: LockClaim) -> None:
+    def _renew(self, claim: LockClaim) -> float:
+        """Make one attempt, and return the pause before the next."""
         left_s, problem = claim.sure_until - clock(), None
         if left_s > 0:
+            # On a slow network a call outlasts its time limit, but `lost` must be set in time.
+            expiry = RepeatingThread(lambda: self._note_renewal(claim, None), left_s,
+                                     "raftnet lock expiry")
+            with contextlib.suppress(NoThreadError):
+                expiry.start()
             try:
-                self._client._perform_within(claim.renew(), min(left_s, self._renew_every_s))
-            except RaftnetError as error:       # retried in the next round
+                self._client._perform_within(claim.renew(), left_s)
+            except RaftnetError as error:
                 problem = error
+            finally:
+                expiry.end()
         self._note_renewal(claim, problem)
+        return self._renewal_pause_s(claim, problem)
 
 
 class Leadership(Lock):
@@ -123,6 +135,7 @@ class CommandLock(Lock):
     def __init__(self, client: Any, key: str, ttl_s: Time, wait_s: Time | None,
                  on_busy: Callable[[str], None]) -> None:
         super().__init__(client, key, ttl_s, wait_s)
+        self._renew_every_s = self._ttl_s / _COMMAND_RENEWALS
         self._on_busy = on_busy
         nodes, nobody = client._nodes, client._nodes.nobody
         if nobody is not None:      # its text announces a time limit, which then no longer applies

@@ -1,7 +1,8 @@
 """LockState: the logic that Lock and AsyncLock share, which is everything except waiting.
 
 Rules: calls/locks.py defines the requests. A waiter watches the lock's key. The owner renews the
-lock in the background, and notices when it is lost. A forked child owns none of its parent's locks.
+lock in the background, and keeps trying until the lock's time is over. A forked child owns none of
+its parent's locks.
 """
 
 import math
@@ -13,6 +14,7 @@ from raftnet.client.calls.locks import LockClaim
 from raftnet.client.core.authentication import is_shut_out
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.process import this_process
+from raftnet.client.core.renewals import retry_pause_s
 from raftnet.client.values.checks import milliseconds
 from raftnet.client.values.messages import KeyItem
 from raftnet.client.values.receipts import default_consumer
@@ -90,14 +92,24 @@ class LockState:
 
     # --- renewing
 
+    def _renewal_pause_s(self, claim: LockClaim, error: RaftnetError | None = None) -> float:
+        """Return the time until the next renewal. The interval counts from when the last one was
+        sent, as the lock's time does, so a slow renewal is followed by another at once."""
+        left_s = max(claim.sure_until - clock(), 0.0)
+        if error is not None:
+            return min(retry_pause_s(self._renew_every_s), left_s)
+        age_s = self._ttl_s - left_s
+        return max(self._renew_every_s - age_s, 0.0)
+
     def _note_renewal(self, claim: LockClaim, error: RaftnetError | None) -> None:
         """Set `lost` if the renewal was refused, or if the lock's time has run out."""
         refusal = str(error) if is_shut_out(error) else ""
         is_lost = refusal or isinstance(error, StateRefusedError) or clock() >= claim.sure_until
-        if is_lost and claim is self._claim and self._renewing is not None:
+        renewing = self._renewing           # another thread may release the lock
+        if is_lost and claim is self._claim and renewing is not None:
             self._refusal = refusal
             self.lost.set()
-            self._renewing.end()
+            renewing.end()
 
     # --- releasing
 

@@ -32,7 +32,7 @@ from raftnet.cli.supervision.processtree import (
 )
 
 EXPIRY, SIGNAL, LOST, _EXITED = "expiry", "signal", "lost", "exited"
-# Shares of the time to live. A renewal has succeeded or timed out when a third is left.
+# Shares of the time to live: what is left at SIGTERM and at SIGKILL, and the interval of checks.
 TERM_SHARE, _KILL_SHARE, CHECK_SHARE = 0.3, 0.1, 0.02
 CHECK_S_MAX = 0.1           # timeouts do not count the time in which the machine is suspended
 _GRACE_S = 2.0

@@ -173,7 +173,6 @@ class _LeaseKeeper:
         self._consuming = consuming
         self._acks = acks
         self._held = consuming.held
-        self._every_s = consuming.extend_every_s
         self._task: asyncio.Task[None] | None = None
         self._changed: asyncio.Event | None = None      # while the loop waits for room
         self._has_left = False
@@ -187,13 +186,13 @@ class _LeaseKeeper:
 
     async def _extend(self) -> None:
         while self._held:
-            await asyncio.sleep(self._every_s)
+            await asyncio.sleep(self._consuming.extension_pause_s)
             if self._client._links is not self.links:   # the client was closed
                 return
             self._acks.post()           # those whose session has failed during a long job
             for command in self._held.extensions():
                 try:
-                    await self.links.run_internal(command)
+                    await self.links.run_extension(command, self._consuming.lease_s)
                 except RaftnetError as error:
                     self._held.extension_failed(error)
 

@@ -63,6 +63,11 @@ class Links:
         return await follow(router.send(command), lambda request: self._run(
             request, limit_s + request.wait_s))
 
+    async def run_extension(self, command: Command, lease_s: float) -> Any:
+        """Run a command that extends leases. It tries for as long as they may last, because the
+        client's time limit may be too short to notice that a node is unreachable."""
+        return await self.run_internal(command, max(lease_s, self._give_up_s))
+
     async def _run(self, request: Command | Question, limit_s: float) -> Any:
         """Run one request of an internal command on the link of its shard."""
         if isinstance(request, Question) and request.kind == PAUSE:

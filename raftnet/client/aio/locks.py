@@ -105,16 +105,22 @@ class _Renewer:
         self._task.cancel()
 
     async def _run(self) -> None:
-        claim, every_s = self._claim, self._lock._renew_every_s
+        claim, problem = self._claim, None
         while True:
-            await asyncio.sleep(every_s)
+            await asyncio.sleep(self._lock._renewal_pause_s(claim, problem))
             left_s, problem = claim.sure_until - clock(), None
             if left_s > 0:
                 try:
-                    await self._links.run_internal(claim.renew(), min(left_s, every_s))
-                except RaftnetError as error:       # retried in the next round
+                    await self._renew(left_s)
+                except RaftnetError as error:
                     problem = error
             self._lock._note_renewal(claim, problem)
+
+    async def _renew(self, left_s: float) -> None:
+        # On a slow network a call outlasts its time limit, but `lost` must be set in time.
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(left_s):
+                await self._links.run_internal(self._claim.renew(), left_s)
 
 
 class AsyncLeadership(AsyncLock):

@@ -27,12 +27,13 @@ class Wakeup:
 
 
 class RepeatingThread:
-    """A thread that calls `work` every `every_s` seconds until `end`. It never keeps the program
-    from exiting, and it does not continue in a forked child."""
+    """A thread that pauses and calls `work`, until `end`. `work` may return a new length for the
+    pause. The thread never keeps the program from exiting, and does not continue in a forked child.
+    """
 
-    def __init__(self, work: Callable[[], None], every_s: float, name: str) -> None:
+    def __init__(self, work: Callable[[], float | None], pause_s: float, name: str) -> None:
         self._work = work
-        self._every_s = every_s
+        self._pause_s = pause_s
         self._over = Wakeup()
         self._name = name
         self._process = this_process()
@@ -46,6 +47,8 @@ class RepeatingThread:
         self._over.set()
 
     def _run(self) -> None:
-        while not self._over.wait(self._every_s):
+        while not self._over.wait(self._pause_s):
             halt_if_forked(self._process)
-            self._work()
+            pause_s = self._work()
+            if pause_s is not None:
+                self._pause_s = pause_s

@@ -25,6 +25,7 @@ from raftnet.client.calls.state import CallerState
 from raftnet.client.calls.steps import Command, Items, Operation, Request, Result, Steps
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.nodes import Nodes
+from raftnet.client.core.renewals import retry_pause_s
 from raftnet.client.values.checks import (
     bounded_count,
     bounded_milliseconds,
@@ -59,10 +60,10 @@ class ConsumeLoop:
         if not isinstance(auto_ack, bool):
             raise MalformedError(f"auto_ack must be True or False, not {auto_ack!r}")
         self.held = HeldLeases(lease_ms / 1000, say)
+        self.lease_s = lease_ms / 1000
         self.extend_every_s = lease_ms / 1000 / EXTENDS
         self._caller = caller
         self._queue = queue
-        self._lease_s = lease_ms / 1000
         self._prefetch = prefetch
         self._wait_s = None if wait_s is None else milliseconds(wait_s, "wait_s") / 1000
         self._consumer = consumer
@@ -78,6 +79,13 @@ class ConsumeLoop:
         self._quick_until = 0.0                     # by `clock`: for the current job
         self._fresh_until = 0.0                     # the same for the leases of the current batch
         self._is_drained = False                    # the last lease got less than it asked for
+
+    @property
+    def extension_pause_s(self) -> float:
+        """The time between the last extension of the leases and the next one."""
+        if self.held.has_failed:
+            return retry_pause_s(self.extend_every_s)
+        return self.extend_every_s
 
     def steps(self, acks: AckPipeline) -> LoopSteps[None]:
         """Yield Items of one message each. An Item of None asks the caller to wait for a change in
@@ -166,13 +174,13 @@ class ConsumeLoop:
 
     def _wait_for_room(self) -> Generator[Items, None, int]:
         """Return how many more messages may be out, once that is at least one."""
-        stuck_at = clock() + self._lease_s
+        stuck_at = clock() + self.lease_s
         while (room := self._prefetch - len(self.held)) <= 0 and not self._stopped():
             yield Items([None])
             if (not self._told_stuck and clock() > stuck_at and len(self.held) >= self._prefetch
                     and not any(message._in_block for message in self.held.messages())):
                 self._told_stuck = True
-                self._say(f"consume(auto_ack=False) has been blocked for {self._lease_s:g} s "
+                self._say(f"consume(auto_ack=False) has been blocked for {self.lease_s:g} s "
                           f"because {self._prefetch} messages (the prefetch limit) are "
                           "unacknowledged: call ack() or nack() on each, or use `with message:`")
         return room
@@ -188,7 +196,7 @@ class ConsumeLoop:
             # follows acknowledgements, whose replies would have to wait too.
             waits = self._began and not (self._acks and self._acks.is_usable())
             found = yield from self._retrying(functools.partial(
-                leases.lease_once, self._caller, self._queue, self._lease_s, count,
+                leases.lease_once, self._caller, self._queue, self.lease_s, count,
                 min(left, dequeues.WAIT_PIECE_S) if waits else 0.0, self._consumer,
                 self._after_acks))
             if found or self._stopped() or not left:

@@ -30,6 +30,7 @@ class HeldLeases:
         self._of_loop: dict[tuple[int, int], LeasedMessage] = {}
         self._stale: set[str] = set()       # receipts that the last extension found stale
         self._settling: set[str] = set()    # receipts that were being settled in the last round
+        self.has_failed = False             # an extension of the last round has failed
 
     def __len__(self) -> int:
         return len(self._held)
@@ -64,7 +65,9 @@ class HeldLeases:
 
     def extensions(self) -> list[Command[None]]:
         """Return the commands that extend all leases. Call it several times within a lease."""
-        self._drop_abandoned()
+        if not self.has_failed:     # a retry comes too soon to show that an ack was given up
+            self._drop_abandoned()
+        self.has_failed = False
         messages, stale_before, self._stale = self.messages(), self._stale, set()
         return [self._extension(messages[at:at + _RECEIPTS_MAX], stale_before)
                 for at in range(0, len(messages), _RECEIPTS_MAX)]
@@ -72,6 +75,7 @@ class HeldLeases:
     def extension_failed(self, error: RaftnetError) -> None:
         """Stop extending the leases if the token or the cluster is gone. After other errors the
         next round tries again. The loop's own next request raises the error."""
+        self.has_failed = True
         if is_shut_out(error) and (messages := self.messages()):
             self._say(f"leases are no longer extended: {error}")
             for message in messages:
