@@ -14,6 +14,7 @@ from raftnet.celery.cluster import Cluster
 from raftnet.client import LeasedMessage, Outcome, RaftnetError
 from raftnet.client.calls.retrying import may_heal
 from raftnet.client.core.process import halt_if_forked, this_process
+from raftnet.client.core.renewals import retry_pause_s
 
 _RENEWALS_PER_LEASE = 3
 _RECEIPTS_PER_REQUEST = 1000
@@ -36,6 +37,7 @@ class LeaseKeeper:
     def __init__(self, cluster: Cluster, on_error: Callable[[Exception], None]) -> None:
         self._client = cluster.client
         self._lease_s = cluster.lease_s
+        self._renew_every_s = cluster.lease_s / _RENEWALS_PER_LEASE
         self._on_error = on_error
         self._changed = threading.Condition()
         self._held: dict[int, LeasedMessage] = {}       # by message id
@@ -108,18 +110,24 @@ class LeaseKeeper:
         renewal_due = self._next_renewal()
         while self._wait_for_work(renewal_due):
             halt_if_forked(self._process)
-            try:
-                self._send_endings()
-                if time.monotonic() >= renewal_due:
-                    self._renew()
-                    renewal_due = self._next_renewal()
-            except RaftnetError as error:
-                if self._is_closed or not may_heal(error):
-                    raise
-                failures.pause_after(_ACTIVITY, error)
+            self._attempt(self._send_endings)       # its failure must not prevent the renewal
+            if time.monotonic() >= renewal_due and self._attempt(self._renew):
+                renewal_due = self._next_renewal()
+
+    def _attempt(self, send: Callable[[], None]) -> bool:
+        """Return whether the requests have succeeded. Pauses after a transient error."""
+        try:
+            send()
+        except RaftnetError as error:
+            if self._is_closed or not may_heal(error):
+                raise
+            failures.warn(_ACTIVITY, f"{error}; retrying")
+            time.sleep(min(retry_pause_s(self._renew_every_s), failures.RETRY_PAUSE_S))
+            return False
+        return True
 
     def _next_renewal(self) -> float:
-        return time.monotonic() + self._lease_s / _RENEWALS_PER_LEASE
+        return time.monotonic() + self._renew_every_s
 
     def _wait_for_work(self, renewal_due: float) -> bool:
         """Wait for an ending or the next renewal. Returns False if the thread must end."""

@@ -125,6 +125,9 @@ class Network:
             raise NoAnswerError("the reply was lost", False)
         return found
 
+    async def try_extension(self, command, _):
+        return await self.try_once(lambda _: command)
+
     async def perform(self, call, _=True):
         if not isinstance(call, Combined):
             return await follow(call(self._store._caller), self._send)

@@ -15,6 +15,7 @@ import itertools
 import math
 
 from raftnet.client.calls.consuming import EXTENDS
+from raftnet.client.core.renewals import retry_pause_s
 from raftnet.client.values.endings import ACK, Ending, checked_ending
 from raftnet.client.values.results import JobResult
 from raftnet.client.workers.attempts import Cause, ending_of
@@ -66,7 +67,9 @@ class PoolCore:
         self.polling = Polling(self.jobs, self._outbox)
         self._suspects = Suspects(settings, self.workers)
         self._batching = Batching(settings, self.jobs, shards)
-        self._extend_at = 0.0
+        self._extend_all_at = 0.0
+        self._extend_at = 0.0                   # the same, or earlier for the failed routes
+        self._failed_routes: set[str] = set()   # whose last Extend has failed
         self._extending: set[str] = set()       # the routes with an Extend in flight
 
     @property
@@ -202,13 +205,18 @@ class PoolCore:
         self._batching.add(job, now)
 
     def _extend_leases(self, now: float) -> None:
-        """Extend the leases of all unsettled messages, with at most one request on each route."""
-        self._extend_at = now + self.settings.lease_s / EXTENDS
+        """Extend the leases of all unsettled messages, with at most one request on each route.
+        Between two such rounds, retry only the routes that have failed."""
+        is_round = now >= self._extend_all_at
+        if is_round:
+            self._extend_all_at = now + self.settings.lease_s / EXTENDS
+        self._extend_at = self._extend_all_at
         unsettled = [job for job in itertools.chain(*self.jobs.by_state) if not job.message.settled]
         for route, jobs in by_route(unsettled, self._shards).items():
-            if route not in self._extending:
+            if (is_round or route in self._failed_routes) and route not in self._extending:
                 self._extending.add(route)
                 self._outbox.append(Extend(route, jobs))
+        self._failed_routes.clear()
 
     def shut_down(self, kill_at: float) -> None:
         """Start no more jobs, and tell the running jobs to stop by `kill_at`."""
@@ -390,6 +398,12 @@ class PoolCore:
             if worker is not None:
                 self.stopping.tell(worker, job, Cause.LOST)
         return lost
+
+    def extension_failed(self, extend: Extend, now: float) -> None:
+        """Note that an Extend has failed, so that it is retried soon. `extended` must follow."""
+        self._failed_routes.add(extend.route)
+        pause_s = retry_pause_s(self.settings.lease_s / EXTENDS)
+        self._extend_at = min(self._extend_at, now + pause_s)
 
     def polled(self, poll: Poll, ids: set[int] | None, removed: list[Job], now: float) -> None:
         """Answer a Poll, and cancel the jobs that it names.

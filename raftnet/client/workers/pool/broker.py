@@ -143,23 +143,23 @@ class Broker:
 
     async def _extend(self, extend: Extend) -> None:
         stale = []
-        for start in range(0, len(extend.jobs), _RECEIPTS_MAX):
-            stale += await self._extend_batch(extend.jobs[start:start + _RECEIPTS_MAX])
+        try:
+            for start in range(0, len(extend.jobs), _RECEIPTS_MAX):
+                stale += await self._extend_batch(extend.jobs[start:start + _RECEIPTS_MAX])
+        except RaftnetError as error:
+            if is_shut_out(error):
+                self._log.warn(f"leases are no longer extended: {error}")
+                for job in extend.jobs:
+                    job.message.note_end()      # it counts as settled, so no Extend includes it
+            else:
+                self._core.extension_failed(extend, self._clock())
         for job in self._core.extended(extend, stale):
             self._log.warn(lost_text(job.message, self._lease_s))
 
     async def _extend_batch(self, jobs: list[Job]) -> list[Job]:
-        """Extend leases with one command, and return the jobs whose receipts are stale. A failed
-        request is not retried here, because the core extends all leases again in its next round."""
+        """Extend leases with one command, and return the jobs whose receipts are stale."""
         command = leases.extend([job.message.receipt for job in jobs], self._lease_s)
-        try:
-            outcomes = await self._cluster.try_once(lambda _: command)
-        except RaftnetError as error:
-            if is_shut_out(error):
-                self._log.warn(f"leases are no longer extended: {error}")
-                for job in jobs:
-                    job.message.note_end()      # it counts as settled, so no Extend includes it
-            return []
+        outcomes = await self._cluster.try_extension(command, self._lease_s)
         return [job for job, outcome in zip(jobs, outcomes) if outcome == Outcome.STALE]
 
     async def _requeue(self, requeue: Requeue) -> None:

@@ -101,6 +101,10 @@ class Cluster:
         """Return the result of a call, or raise its error."""
         return await self._runner._perform(call(self._runner._caller))
 
+    async def try_extension(self, command: Command, lease_s: float) -> Any:
+        """Like `try_once`, for a command that extends leases: it tries for at least `lease_s`."""
+        return await self._runner._for_this_loop.run_extension(command, lease_s)
+
     async def perform(self, call: Call | Combined, waits_for_memory: bool = True) -> Any:
         """Return the result of a call, however long an outage lasts.
 
