@@ -8,6 +8,7 @@ import argparse
 import cmd
 import contextlib
 import os
+import queue
 import textwrap
 import threading
 
@@ -33,6 +34,7 @@ except ImportError:             # some builds of Python lack it; the prompt work
 HISTORY_FILE = "~/.mqclient_history"
 HISTORY_LINES_MAX = 1_000
 HELLO_S = 0.3               # the prompt comes after that, whether or not a node has answered
+_NEXT_SERVER_S = 0.05       # a server that has not answered by then may be silent
 _ADDRESS_COLUMNS = 40       # of the prompt
 _ENDS = ("exit", "quit", "EOF")
 _HELP = "help"
@@ -85,14 +87,27 @@ class Prompt(cmd.Cmd):
             self._names.close()
 
     def _learn_members(self) -> None:
-        for server in self._client.servers:
-            try:
-                self._status = self._client.status(server)
-                return
-            except RefusedError as error:
-                self._refusal = str(error)
-            except RaftnetError:
-                continue                                # whoever asks for something is told why
+        """Ask the servers in turn until one answers, without waiting long for a silent one."""
+        answers: queue.SimpleQueue[NodeStatus | None] = queue.SimpleQueue()
+        unasked, in_flight = list(self._client.servers), 0
+        while self._status is None and (unasked or in_flight):
+            if unasked:
+                start_thread(threading.Thread(
+                    target=self._ask_status, args=(unasked.pop(0), answers), daemon=True))
+                in_flight += 1
+            with contextlib.suppress(queue.Empty):
+                self._status = answers.get(timeout=_NEXT_SERVER_S if unasked else None)
+                in_flight -= 1
+
+    def _ask_status(self, server: str, answers: queue.SimpleQueue[NodeStatus | None]) -> None:
+        status = None
+        try:
+            status = self._client.status(server)
+        except RefusedError as error:
+            self._refusal = str(error)
+        except RaftnetError:
+            pass                                        # whoever asks for something is told why
+        answers.put(status)
 
     def _hello(self) -> str:
         """Which cluster this is, and how to begin."""

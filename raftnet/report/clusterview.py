@@ -11,6 +11,7 @@ from typing import NamedTuple
 from raftnet.client.values.poolfigures import Figures
 from raftnet.raft.membership import quorum
 from raftnet.report.backlogs import Backlogs
+from raftnet.report.rollcall import hears_a_quorum
 from raftnet.report.statusview import Refusal, duration
 from raftnet.wire.memory import MemoryUse
 from raftnet.wire.requests import NO_CLUSTER, UNKNOWN_AGE, MemberStatus, NodeStatus
@@ -75,7 +76,7 @@ class ClusterView:
         ours = [status for status in look.answered.values()
                 if status.cluster_id == self.cluster_id and status.members]
         leader = max((s for s in ours if s.role == "leader"), key=lambda s: s.term, default=None)
-        if leader is not None and not _hears_a_quorum(leader):
+        if leader is not None and not hears_a_quorum(leader):
             leader = None
         self.leader: NodeStatus | None = leader     # one that hears a quorum
         self.view: NodeStatus | None = leader or max(       # whose members count
@@ -256,8 +257,3 @@ def _choose_cluster(look: Look) -> bytes:
             weight[1] += any(m.node_id == status.node_id for m in status.members)
             weight[2] = max(weight[2], len(status.members))
     return max(weights, key=weights.get, default=NO_CLUSTER)
-
-
-def _hears_a_quorum(leader: NodeStatus) -> bool:
-    voters = [member for member in leader.members if member.voter]
-    return sum(m.reachable for m in voters) >= quorum(len(voters), leader.quorum_rule)

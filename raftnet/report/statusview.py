@@ -5,18 +5,17 @@ for what only it knows.
 """
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 
 from raftnet.client.admin.progress import sending_text, share_text, target_text
 from raftnet.client.blocking.link import ask_node
-from raftnet.client.core.clocks import clock
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.errors import ErrorCode, RaftnetError, RefusedError
 from raftnet.raft.membership import QUORUM_RULE_NAMES, quorum
+from raftnet.report.rollcall import NODES_ASKED_AT_ONCE, RollCall
 from raftnet.wire.frames import Kind
 from raftnet.wire.requests import NO_CLUSTER, UNKNOWN_AGE, MemberStatus, NodeStatus, decode_status
 
-NODES_ASKED_AT_ONCE = 32
 # `role` has four values outside; what a node does before it belongs to a cluster, or when it no
 # longer does, is `state`
 _ROLE_OUTSIDE = {"joining": "learner", "founding": "follower", "removed": "learner"}
@@ -31,31 +30,23 @@ class Refusal(str):
     leader: str | None = None       # if the node named one
 
 
-def ask_all(endpoint: Endpoint, timeout_s: float, follow: bool,
-            deadline: float = math.inf) -> dict[str, NodeStatus | str]:
+def ask_all(endpoint: Endpoint, timeout_s: float, follow: bool, deadline: float = math.inf,
+            earlier: Mapping[str, NodeStatus | str] | None = None) -> dict[str, NodeStatus | str]:
     """Each node's status, or why there is none. With `follow`, also the nodes that they name:
     members, what `members --set` asked for, and whom nodes without a cluster come back to. Each has
-    that time, or twice what others took, and no longer than until `deadline`."""
-    found: dict[str, NodeStatus | str] = {}
-    wanted = list(dict.fromkeys(endpoint.servers))
-    took_s = [0.0]
+    that time, or twice what others took, and no longer than until `deadline`. A node has much less
+    if it gave no status `earlier`, or if its leader cannot reach it (rollcall.py)."""
+    def ask(address: str, usual_s: float) -> NodeStatus | str:
+        return _ask(endpoint.only(address), deadline, usual_s)
 
-    def ask(address: str) -> NodeStatus | str:
-        began = clock()
-        status = _ask(endpoint.only(address), deadline, usual_s)
-        if isinstance(status, NodeStatus):
-            took_s.append(clock() - began)
-        return status
+    def further(answer: NodeStatus | str) -> list[str]:
+        if follow and isinstance(answer, NodeStatus):
+            return named_by(answer)
+        if follow and isinstance(answer, Refusal) and answer.leader:
+            return [answer.leader]
+        return []
 
-    while wanted:
-        usual_s = max(timeout_s, 2 * max(took_s))
-        found |= ask_each(wanted, ask)
-        answered = [status for status in found.values() if isinstance(status, NodeStatus)]
-        named = [address for status in answered for address in named_by(status)]
-        named += [each.leader for each in found.values()
-                  if isinstance(each, Refusal) and each.leader]
-        wanted = [a for a in dict.fromkeys(named) if a not in found] if follow else []
-    return found
+    return RollCall(ask, further, timeout_s, earlier or {}).run(endpoint.servers)
 
 
 def named_by(status: NodeStatus) -> list[str]:

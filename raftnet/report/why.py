@@ -11,7 +11,8 @@ disks: syncfindings.py. What a look shows: clusterview.py. The kinds of findings
 """
 
 import math
-from collections.abc import Iterable, Iterator
+import time
+from collections.abc import Iterable, Iterator, Mapping
 
 from raftnet.client.blocking.link import ask_node
 from raftnet.client.core.clocks import clock
@@ -27,6 +28,7 @@ from raftnet.report.findings import replaced_by_restore
 from raftnet.report.kinds import LEADING
 from raftnet.report.largestfindings import key_count, largest_queues
 from raftnet.report.queuefindings import queue_notes
+from raftnet.report.rollcall import CutShort
 from raftnet.report.schedulefindings import skipped_ticks, stuck_schedules
 from raftnet.report.statusview import ask_all, ask_each
 from raftnet.report.syncfindings import slow_syncs
@@ -49,10 +51,11 @@ _RESTORE = 'See "Recover from a lost quorum" (--restore) in raftnet/docs/operati
 
 
 def look_around(endpoint: Endpoint, timeout_s: float, deadline: float = math.inf,
-                known: Iterable[str] = ()) -> Look:
+                known: Iterable[str] = (),
+                earlier: Mapping[str, NodeStatus | str] | None = None) -> Look:
     """Ask the servers, the members that are known, and every node that they name, each within that
-    time, and no longer than until `deadline`."""
-    found = ask_all(endpoint.at([*endpoint.servers, *known]), timeout_s, True, deadline)
+    time, and no longer than until `deadline`. `earlier`: see `ask_all`."""
+    found = ask_all(endpoint.at([*endpoint.servers, *known]), timeout_s, True, deadline, earlier)
     outside = [address for address, status in found.items() if isinstance(status, NodeStatus)
                and status.role in ("founding", "joining")]
     said = {}
@@ -66,6 +69,17 @@ def look_around(endpoint: Endpoint, timeout_s: float, deadline: float = math.inf
                 {a: each.limits if each else [] for a, (_, each) in told.items()},
                 {a: each for a, (_, each) in told.items() if each}, bool(endpoint.credentials))
     return storeview.with_views(look, endpoint, timeout_s, deadline)
+
+
+def pause_after(look: Look, endpoint: Endpoint, pause_s: float) -> dict[str, NodeStatus | str]:
+    """Pause before the next look, and return `earlier` for it. Nodes for which this look hardly
+    waited can answer during the pause."""
+    until, found = clock() + pause_s, look.found
+    hurried = [address for address, answer in found.items() if isinstance(answer, CutShort)]
+    if hurried:
+        found = found | ask_all(endpoint.at(hurried), pause_s, False, until)
+    time.sleep(max(0.0, until - clock()))
+    return found
 
 
 def with_queue_notes(look: Look, endpoint: Endpoint, timeout_s: float,

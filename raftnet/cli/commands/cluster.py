@@ -4,7 +4,6 @@ Progress of what is waited for goes to stderr, a line about once a second.
 """
 
 import argparse
-import time
 
 import raftnet
 from raftnet.cli import arguments as kinds
@@ -304,9 +303,9 @@ def _diagnose(client: Client, first: Look, known: list[str], began: float,
     again = bool(look.answered) and (any(finding.wrong for finding in findings)
                                      or reasons.may_have_died(look, 0.0))
     while again:
-        time.sleep(max(0.0, min(SECOND_LOOK_S, (deadline - clock()) / 2)))
+        answers = reasons.pause_after(look, endpoint, min(SECOND_LOOK_S, (deadline - clock()) / 2))
         since_s = clock() - first_at
-        look = reasons.look_around(endpoint, each_s, deadline, known)._replace(
+        look = reasons.look_around(endpoint, each_s, deadline, known, answers)._replace(
             shard=first.shard, store=first.store)
         earlier = first
         findings = reasons.explain(look, earlier, has_run)

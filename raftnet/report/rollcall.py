@@ -1,0 +1,159 @@
+"""RollCall: asks all nodes for their status at once, and decides how long to wait for each.
+
+A node normally gets the whole timeout. A node that is already known to be unreachable gets only a
+little longer than the others needed. While a node keeps the roll call waiting, the others are asked
+again, because a leader may have given that node up in the meantime.
+"""
+
+import math
+import queue
+import threading
+from collections.abc import Callable, Iterable, Mapping
+from typing import NamedTuple
+
+from raftnet.client.blocking.threads import start_thread
+from raftnet.client.core.clocks import clock
+from raftnet.raft.membership import quorum
+from raftnet.wire.requests import UNKNOWN_AGE, MemberStatus, NodeStatus
+
+NODES_ASKED_AT_ONCE = 32
+_BRIEF_S = 0.05             # for a node that is known to be unreachable
+_ROUND_TRIPS = 6            # on top of that, as the leader measured them
+_AGAIN_S = 0.5              # between two requests to a node that has answered
+Answer = NodeStatus | str   # a text says why there is no status
+
+
+class CutShort(str):
+    """The reason why there is no status of a node that did not get the whole timeout."""
+
+
+class _Reply(NamedTuple):
+    address: str
+    answer: Answer | Exception
+    took_s: float
+
+
+def hears_a_quorum(leader: NodeStatus) -> bool:
+    """Return whether a leader reaches enough voters to serve."""
+    voters = [member for member in leader.members if member.voter]
+    return sum(voter.reachable for voter in voters) >= quorum(len(voters), leader.quorum_rule)
+
+
+def given_up(answers: Iterable[NodeStatus | str]) -> list[MemberStatus]:
+    """Return the members at whose address no leader with a quorum reaches a node."""
+    members = [member for status in answers
+               if isinstance(status, NodeStatus) and status.role == "leader"
+               and hears_a_quorum(status) for member in status.members]
+    reached = {member.address for member in members if member.reachable}
+    return [member for member in members if member.address not in reached]
+
+
+class RollCall:
+    """One roll call. `ask` takes an address and a timeout, and runs in a thread. `follow` returns
+    further addresses to ask for an answer. `earlier` has the answers of a moment ago, which count
+    for more than a leader's opinion."""
+
+    def __init__(self, ask: Callable[[str, float], Answer], follow: Callable[[Answer], list[str]],
+                 timeout_s: float, earlier: Mapping[str, Answer]) -> None:
+        self._ask = ask
+        self._follow = follow
+        self._timeout_s = timeout_s
+        self._earlier = earlier
+        self._wanted: dict[str, None] = {}          # all addresses, in the order of the result
+        self._found: dict[str, Answer] = {}
+        self._in_flight: dict[str, float] = {}      # when each request was sent
+        self._doubted_at: dict[str, float] = {}     # since when a node is known as unreachable
+        self._slowest_s = 0.0                       # of the first statuses
+        self._replies: queue.SimpleQueue[_Reply] = queue.SimpleQueue()
+
+    def run(self, addresses: Iterable[str]) -> dict[str, Answer]:
+        """Return each node's answer. An abandoned request ends by itself, after its timeout."""
+        self._wanted = dict.fromkeys(addresses)
+        asked_again_at = clock()
+        while missing := [address for address in self._wanted if address not in self._found]:
+            self._send(missing)
+            ends_at = max(map(self._deadline, missing))
+            again_at = asked_again_at + max(_AGAIN_S, 2 * self._slowest_s)
+            try:
+                self._take(self._replies.get(timeout=max(0.0, min(ends_at, again_at) - clock())))
+            except queue.Empty:
+                if clock() >= ends_at:
+                    break
+                if clock() >= again_at:
+                    asked_again_at = clock()
+                    self._send(self._statuses)
+        return {address: self._found.get(address) or self._reason(address)
+                for address in self._wanted}
+
+    @property
+    def _statuses(self) -> dict[str, NodeStatus]:
+        return {address: answer for address, answer in self._found.items()
+                if isinstance(answer, NodeStatus)}
+
+    def _send(self, addresses: Iterable[str]) -> None:
+        timeout_s = max(self._timeout_s, 2 * self._slowest_s)
+        for address in addresses:
+            if address not in self._in_flight and len(self._in_flight) < NODES_ASKED_AT_ONCE:
+                self._in_flight[address] = clock()
+                start_thread(threading.Thread(target=self._ask_in_thread, args=(address, timeout_s),
+                                              name="raftnet status", daemon=True))
+
+    def _ask_in_thread(self, address: str, timeout_s: float) -> None:
+        began = clock()
+        answer: Answer | Exception
+        try:
+            answer = self._ask(address, timeout_s)
+        except Exception as error:      # noqa: BLE001  # `_take` raises it
+            answer = error
+        self._replies.put(_Reply(address, answer, clock() - began))
+
+    def _take(self, reply: _Reply) -> None:
+        """Record a reply. A node's status is replaced only by a newer status."""
+        address, answer, took_s = reply
+        del self._in_flight[address]
+        if isinstance(answer, Exception):
+            raise answer
+        if isinstance(answer, NodeStatus):
+            if address not in self._found:
+                self._slowest_s = max(self._slowest_s, took_s)
+            self._found[address] = answer
+        else:
+            self._found.setdefault(address, answer)
+        self._wanted |= dict.fromkeys(self._follow(answer))
+        self._doubted_at = {each: self._doubted_at.get(each, clock()) for each in self._doubted()}
+
+    def _doubted(self) -> set[str]:
+        """Return the addresses that are known to be unreachable. Without any status there are none,
+        because the network's speed is unknown."""
+        statuses = self._statuses
+        if not statuses:
+            return set()
+        doubted = {member.address for member in given_up(statuses.values())}
+        # If the server list has other names for the nodes, it may have one for each lost member.
+        members = {member.address for status in statuses.values() for member in status.members}
+        unknown = self._wanted.keys() - self._found.keys() - members
+        has_other_names = any(address != status.address for address, status in statuses.items())
+        if has_other_names and len(unknown) <= len(doubted):
+            doubted |= unknown
+        failed = {address for address, answer in self._earlier.items() if isinstance(answer, str)}
+        return doubted.difference(self._earlier) | failed
+
+    def _deadline(self, address: str) -> float:
+        """Return when to stop waiting for a node; infinity if its own timeout decides."""
+        if address not in self._doubted_at or address not in self._in_flight:
+            return math.inf
+        round_trip_ms = max((member.rtt_ms for status in self._statuses.values()
+                             for member in status.members
+                             if member.address == address and member.rtt_ms != UNKNOWN_AGE),
+                            default=0)
+        near_deadline = max(self._doubted_at[address] + _BRIEF_S,
+                            self._in_flight[address] + 2 * self._slowest_s)
+        return near_deadline + _ROUND_TRIPS * round_trip_ms / 1000
+
+    def _reason(self, address: str) -> Answer:
+        """Return why there is no status of a node that is no longer waited for."""
+        if address in self._earlier:
+            return self._earlier[address]
+        waited_ms = 1000 * (clock() - self._in_flight[address])
+        return CutShort(f"{address}: timed out after {waited_ms:,.0f} ms, and the leader cannot "
+                        f"reach it either (`status {address}` waits longer)")
