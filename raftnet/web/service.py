@@ -50,6 +50,7 @@ class Service:
         without a prefix shares this service's view of the cluster. `scope`: see Idempotency."""
         service = Service(client, grant=grant, requests=self.requests, store=self.store,
                           shares=self.shares)
+        self.observer.guard(client)
         service.idempotency = Idempotency(client, scope, self.idempotency)
         service.shards = ShardServices(client, self.observer,
                                        functools.partial(self._of_token, grant))

@@ -7,7 +7,7 @@ from collections import Counter
 from unittest import mock
 
 from raftnet.client.aio.connection import AsyncConnection
-from raftnet.web.observer import asking, observer
+from raftnet.web.observer import contact, observer
 from raftnet.web.observer.observer import Observer
 from raftnet.wire.frames import Kind
 from raftnet.wire.statistics import (
@@ -94,7 +94,7 @@ class ObserverTest(ApiCase):
         silent = self.cluster.nodes[2]
         answered = (await self.observer.look()).status["nodes"][2]["answered"]
         silent.handlers[Kind.STATUS] = lambda _: SILENT_AFTER
-        with mock.patch.object(asking, "NODE_S", 0.05):
+        with mock.patch.object(contact, "NODE_S", 0.05):
             node = (await self.observer.look()).status["nodes"][2]
         self.assertEqual((node["reachable"], node["numbers"], node["answered"]),
                          (False, {}, answered))

@@ -48,6 +48,8 @@ from raftnet.wire.slots import slot_of
 from raftnet.wire.watches import decode_watch
 
 _READ, _WATCH = int(Kind.READ), int(Kind.WATCH)
+# Takes a node's address and its pending reply. It returns the reply, or raises NoAnswerError early.
+Guard = Callable[[str, Awaitable[bytes]], Awaitable[bytes]]
 
 
 class _TaskState(CallerState):
@@ -67,6 +69,7 @@ class AsyncRunner(ClientBase):
         super().__init__(nodes, timeout_s, resume)
         self._links: Links | None = None
         self._idle_connections: IdleConnections | None = None       # for questions to one node
+        self._guard: Guard | None = None                            # likewise
         self._taskless_state = _TaskState(self._client_state)       # used outside any task
         # By the task's id(). Every call looks here, and a WeakKeyDictionary is much slower.
         self._task_states: dict[int, _TaskState] = {}
@@ -336,15 +339,20 @@ class AsyncRunner(ClientBase):
         nodes = self._nodes
         way = nodes.way_to(address)
         try:
-            reply = await ask_node(nodes.endpoint.only(way), kind, body, reply_kind, limit_s,
-                                   self._idle_connections)
+            reply = await self._ask_node(way, question, limit_s)
         except NoAnswerError as error:
             nodes.not_reached(way, str(error))
             if nodes.way_to(address) == way:
                 raise
-            reply = await ask_node(nodes.endpoint.only(nodes.way_to(address)), kind, body,
-                                   reply_kind, limit_s, self._idle_connections)
+            reply = await self._ask_node(nodes.way_to(address), question, limit_s)
         return read(caller, reply)
+
+    def _ask_node(self, address: str, question: Question, limit_s: float) -> Awaitable[bytes]:
+        reply = ask_node(self._nodes.endpoint.only(address), question.kind, question.body,
+                         question.reply_kind, limit_s, self._idle_connections)
+        if self._guard is None or question.kind == Kind.STATUS:
+            return reply
+        return self._guard(address, reply)
 
 
 async def _next_change(link: AsyncLink, watch: bytes, while_value: bytes | None,

@@ -1,6 +1,7 @@
 """An AsyncClient's knowledge of its store, for the web process. Not part of the public library."""
 
 from raftnet.client.aio.client import AsyncClient
+from raftnet.client.aio.runner import Guard
 from raftnet.client.calls import queues
 from raftnet.client.calls.steps import Question, follow
 from raftnet.client.core.shardsearch import LOCAL_MAP, read_view
@@ -18,6 +19,11 @@ from raftnet.wire.statistics import Statistics
 def meet(client: AsyncClient, address: str, cluster_id: bytes, view: View) -> None:
     """Give the client a shard's view, as if that node had greeted it."""
     client._routes.meet(address, cluster_id, view)
+
+
+def set_guard(client: AsyncClient, guard: Guard) -> None:
+    """Let `guard` await the reply to each request to a named node, except a STATUS."""
+    client._guard = guard
 
 
 def home_of(client: AsyncClient) -> int:

@@ -11,8 +11,8 @@ The first two return a ClusterReport. All are about one cluster: if the servers 
 store, about the shard that is listed first.
 
 Nodes are polled only on demand, and nothing is written to the log. Concurrent callers share one
-poll (a "look"), so 20 dashboards and a scraper cost as much as one dashboard. Scanning very many
-queues takes the leader a long time, so the observer then pauses for ten times as long.
+poll (a "look"), so 20 dashboards and a scraper cost as much as one dashboard. No poll waits long
+for a silent node (contact.py), or for a leader that has very many queues (scans.py).
 """
 
 import asyncio
@@ -39,16 +39,14 @@ from raftnet.web.observer.asking import Asking
 from raftnet.web.observer.baselines import Baselines
 from raftnet.web.observer.clusterreport import ClusterReport, Moment
 from raftnet.web.observer.knownstore import KnownStore
-from raftnet.web.observer.past import APART_S, Counted, Past
+from raftnet.web.observer.past import APART_S, RATES_S, Counted, Past
+from raftnet.web.observer.scans import Scans, rest_s
 from raftnet.web.observer.sharedread import SharedRead
 from raftnet.wire.requests import NodeStatus
 from raftnet.wire.statistics import QueueStatistics, Statistics
 
-QUEUES_SHOWN = 500          # the fullest queues in a report
 EVERY_MAX = 100_000         # maximum number of queues from `every_queue`
 _EXPLAINS_S = 10.0          # an older poll cannot show what is stuck now
-_RATES_S = 60.0             # older counters are not used for rates
-_REST = 10                  # the pause after a scan of all queues, as a multiple of its duration
 _HEALTH_S = 0.7             # timeout of a health check
 _OTHERS_S = 0.1             # after a leader answered, other clusters' nodes get this long
 _LED_S = 1.0                # a leader that answered this recently is not asked again
@@ -69,7 +67,7 @@ class _Page:
     """A query for queues, and its latest result."""
 
     def __init__(self) -> None:
-        self.past: Past[Counted] = Past(_RATES_S)
+        self.past: Past[Counted] = Past(RATES_S)
         self.asked: asyncio.Task[tuple[Moment, Counted]] | None = None
         self.fresh_until = 0.0
 
@@ -89,9 +87,8 @@ class Observer:
         self._looking: asyncio.Task[ClusterReport] | None = None
         self._has_asked = False                     # the running poll has sent its requests
         self._looks: Past[Look] = Past(_EXPLAINS_S)
-        self._counts: Past[Counted] = Past(_RATES_S)
+        self._scans = Scans(self._asking)
         self._answered: dict[str, float] = {}       # time of the last answer, by address
-        self._rests_until = 0.0
         self._pages: OrderedDict[tuple[object, ...], _Page] = OrderedDict()
         self._figures = SharedRead[Figures]()
         self._backlogs = SharedRead[Backlogs]()
@@ -104,6 +101,10 @@ class Observer:
         self._complete: dict[str, NodeStatus | str] = {}    # the last round that ended
         self._has_run = False                       # some node has answered this process
         self._led: asyncio.Future[None] | None = None       # done when a leader answers
+
+    def guard(self, client: AsyncClient) -> None:
+        """End another client's requests to a named node when this observer finds it silent."""
+        shardmap.set_guard(client, self._asking.guard)
 
     # --- reports
 
@@ -136,7 +137,7 @@ class Observer:
         self._looking = asyncio.create_task(self._look())
 
     async def _look(self) -> ClusterReport:
-        await asyncio.sleep(self._rests_until - clock())
+        await self._scans.rest()
         self._has_asked = True
         moment, asking = Moment(clock(), time.time()), self._asking
         own = await self._ask_all({})
@@ -145,12 +146,13 @@ class Observer:
         self._answered |= dict.fromkeys(answered, moment.time)
         leader = ClusterView(own).leader
         outside = [a for a, s in answered.items() if s.role in ("founding", "joining")]
-        told, said = await asyncio.gather(
-            asyncio.gather(*(self._numbers(address, status is leader)
+        scans, said = await asyncio.gather(
+            asyncio.gather(*(self._scans.of_leader(address, status.term, moment.at)
+                             if status is leader else self._scans.without_queues(address)
                              for address, status in answered.items())),
             asyncio.gather(*map(asking.reason, outside)))
-        numbers = {a: each for a, each in zip(answered, told, strict=True)
-                   if isinstance(each, Statistics)}
+        scanned = {a: scan for a, scan in zip(answered, scans, strict=True) if scan is not None}
+        numbers = {a: scan.told for a, scan in scanned.items()}
         look = own._replace(
             said=dict(zip(outside, said, strict=True)), statistics=numbers,
             memory={a: use for a, each in numbers.items() if (use := why.memory_of(each))},
@@ -163,8 +165,7 @@ class Observer:
         counted = None
         for address, each in numbers.items():
             if answered[address] is leader:
-                counted = Counted(each, self._counts.before(moment.at), moment.at)
-                self._counts.note(moment.at, counted)
+                counted = scanned[address].counted
                 if key_count(each):
                     look = look._replace(figures=await self.figures(address, _FIGURES_S))
                 if may_have_backlogs(each):
@@ -173,18 +174,6 @@ class Observer:
         self._looks.note(moment.at, look)
         return ClusterReport(moment, look, earlier and earlier[1], numbers, counted,
                              dict(self._answered))
-
-    async def _numbers(self, address: str, leads: bool) -> Statistics | str:
-        began = clock()
-        told = await self._asking.statistics(address, QUEUES_SHOWN if leads else 0)
-        if leads:
-            self._rest(began)
-        return told
-
-    def _rest(self, began: float) -> None:
-        """Schedule a pause after a slow scan of the queues."""
-        now = clock()
-        self._rests_until = now + _REST * (now - began) if now - began > 0.1 else 0.0
 
     async def figures(self, leader: str, wait_s: float) -> Figures:
         """Return recent figures of the pools. If they cannot be read, their `gaps` say why."""
@@ -244,7 +233,7 @@ class Observer:
         counted = Counted(told, page.past.before(moment.at), moment.at)
         page.past.note(moment.at, counted)
         now = clock()
-        page.fresh_until = now + max(APART_S, _REST * (now - moment.at))
+        page.fresh_until = now + max(APART_S, rest_s(told, now - moment.at))
         return moment, counted
 
     async def every_queue(self, leader: Statistics) -> dict[str, QueueStatistics]:

@@ -5,6 +5,7 @@ from typing import Generic, TypeVar
 from raftnet.wire.statistics import EVENT_COLUMNS, QueueStatistics, Statistics
 
 APART_S = 1.0               # what moves within it does not stand still
+RATES_S = 60.0              # older counters are not used for rates
 RATED = EVENT_COLUMNS[:EVENT_COLUMNS.index("returned_nack")]
 Rates = dict[str, float | None]
 _Value = TypeVar("_Value")

@@ -20,8 +20,8 @@ LIMIT_S = 30.0
 
 def lift_time_limits(test: unittest.TestCase) -> None:
     """Let the web process wait for slow nodes. A test of one of these limits sets it itself."""
-    for name in ("api.delivery._SETTLED_S", "observer.asking.NODE_S",
-                 "observer.observer._HEALTH_S"):
+    for name in ("api.delivery._SETTLED_S", "observer.contact.NODE_S", "observer.contact._BRIEF_S",
+                 "observer.scans._WAIT_S", "observer.observer._HEALTH_S"):
         test.enterContext(mock.patch(f"raftnet.web.{name}", LIMIT_S))
 
 

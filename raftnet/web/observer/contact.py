@@ -1,0 +1,134 @@
+"""Contact: asks one node for its status, and knows how long the node is worth waiting for.
+
+A live node answers a STATUS at once, however busy it is. So a node is silent if that request is
+overdue, and from then on callers wait only briefly for it. The request continues in the background.
+Its late answer shows that the node is back, or that it is far away and needs more time.
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import Awaitable
+from math import inf
+from typing import Any
+
+from raftnet.client.aio.client import AsyncClient
+from raftnet.client.core.clocks import clock
+from raftnet.errors import NoAnswerError, RaftnetError
+from raftnet.wire.requests import NodeStatus
+
+NODE_S = 1.0                # for an answer, if the node is not far away
+_NODE_S_MAX = 8.0
+_ROUND_TRIPS = 6            # in a far node's time limit; a new connection with TLS takes four
+_BRIEF_S = 0.05             # for a node that is silent, or that its leader cannot reach
+_AGAIN_S = 3.0              # a silent node is asked again this often
+_LATE_S = 10.0              # a STATUS is abandoned this long after its time limit
+_Request = asyncio.Task[NodeStatus | RaftnetError]
+
+
+class Contact:
+    """The state of one node, which all requests of a web process to that node share."""
+
+    def __init__(self, client: AsyncClient, address: str) -> None:
+        self._client = client
+        self._address = address
+        self._requests: list[_Request] = []     # in flight, the oldest first
+        self._asked_at = -inf                   # when the newest was sent
+        self._waiting_since = inf               # when the first unanswered one was sent
+        self._measured_at = -inf
+        self._took_s: deque[float] = deque(maxlen=2)
+
+    @property
+    def limit_s(self) -> float:
+        """The time limit for a request that a live node answers at once."""
+        return max(NODE_S, self._far_s)
+
+    @property
+    def _far_s(self) -> float:
+        """The time that the node's distance requires. One slow answer was only a pause."""
+        return min(_NODE_S_MAX, _ROUND_TRIPS * min(self._took_s, default=0.0))
+
+    @property
+    def _is_silent(self) -> bool:
+        return clock() >= self._waiting_since + self.limit_s
+
+    async def status(self, is_given_up: asyncio.Future[None]) -> NodeStatus | str:
+        """Return the node's status, or why there is none. The caller completes `is_given_up` if a
+        leader reports the node as unreachable, which shortens the wait."""
+        request = self._shared_request() if self._is_silent else self._new_request()
+        deadline = clock() + self._left_s()
+        await _wait_for_either(request, is_given_up, deadline - clock())
+        if not request.done() and is_given_up.done():
+            brief_s = max(_BRIEF_S, self._far_s)
+            await asyncio.wait([request], timeout=min(brief_s, deadline - clock()))
+        if request.done():
+            answer = request.result()
+            return answer if isinstance(answer, NodeStatus) else str(answer)
+        if is_given_up.done():
+            return f"{self._address}: no reply"
+        return str(self._no_reply())
+
+    async def guard(self, reply: Awaitable[bytes]) -> bytes:
+        """Wait for the reply to another request, as long as the node is alive. Raises NoAnswerError
+        if it is not."""
+        task = asyncio.ensure_future(reply)
+        quiet_s = self.limit_s / 2      # before each probe
+        try:
+            if not self._is_silent:
+                await asyncio.wait([task], timeout=quiet_s)
+            while not task.done():
+                probe = self._shared_request()
+                await _wait_for_either(task, probe, self._left_s())
+                if task.done():
+                    break
+                answer = probe.result() if probe.done() else self._no_reply()
+                if isinstance(answer, NoAnswerError):
+                    raise NoAnswerError(str(answer), True)      # a copy: the probe is shared
+                await asyncio.wait([task], timeout=quiet_s)
+            body = task.result()
+            self._waiting_since = inf   # only the probe's connection may be slow
+            return body
+        finally:
+            task.cancel()
+
+    def _left_s(self) -> float:
+        """Return how long a caller may wait for a STATUS."""
+        until_silent_s = min(self.limit_s, self._waiting_since + self.limit_s - clock())
+        return max(until_silent_s, min(_BRIEF_S, self.limit_s))
+
+    def _no_reply(self) -> NoAnswerError:
+        return NoAnswerError(f"{self._address}: no reply within {self.limit_s:.2g} s", True)
+
+    def _shared_request(self) -> _Request:
+        """Return a recent STATUS that is still in flight, or else a new one."""
+        if self._requests and clock() < self._asked_at + _AGAIN_S:
+            return self._requests[-1]
+        return self._new_request()
+
+    def _new_request(self) -> _Request:
+        self._asked_at = clock()
+        self._waiting_since = min(self._waiting_since, self._asked_at)
+        request = asyncio.create_task(self._ask(self._asked_at))
+        self._requests.append(request)
+        request.add_done_callback(self._requests.remove)
+        return request
+
+    async def _ask(self, began: float) -> NodeStatus | RaftnetError:
+        try:
+            async with asyncio.timeout(self.limit_s + _LATE_S):
+                status: NodeStatus = await self._client.status(self._address)
+        except TimeoutError:
+            return self._no_reply()
+        except RaftnetError as error:
+            if clock() - began < self.limit_s:      # a prompt error keeps nobody waiting
+                self._waiting_since = inf
+            return error
+        self._waiting_since = inf
+        if began >= self._measured_at:              # or one pause would be measured twice
+            self._measured_at = clock()
+            self._took_s.append(self._measured_at - began)
+        return status
+
+
+async def _wait_for_either(first: asyncio.Future[Any], second: asyncio.Future[Any],
+                           limit_s: float) -> None:
+    await asyncio.wait([first, second], timeout=limit_s, return_when=asyncio.FIRST_COMPLETED)

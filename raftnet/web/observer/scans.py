@@ -1,0 +1,98 @@
+"""Scans: the leader's scans of all queues for the observer's polls.
+
+Scanning very many queues takes the leader a long time, so a pause follows that is ten times as
+long. A poll waits only briefly for a scan or a pause. After that it uses the previous scan.
+"""
+
+import asyncio
+from typing import NamedTuple
+
+from raftnet.client.core.clocks import clock
+from raftnet.web.observer.asking import Asking
+from raftnet.web.observer.past import RATES_S, Counted, Past
+from raftnet.wire.statistics import Statistics
+
+QUEUES_SHOWN = 500          # the fullest queues in a report
+_REST = 10                  # the pause after a scan, as a multiple of its duration
+_REST_S_MAX = 15.0
+_QUICK_S = 0.1              # a scan that needs no pause
+_FEW_QUEUES = 1_000
+_WAIT_S = 2.0               # for a pause, and for a scan; Prometheus allows a scrape 10 s
+
+
+class Scan(NamedTuple):
+    """A node's statistics. `counted` is None if they lack the queues."""
+
+    told: Statistics
+    counted: Counted | None
+
+
+def rest_s(told: Statistics, took_s: float) -> float:
+    """Return the pause after a scan. If there was little to scan, then the network was slow or the
+    leader was paused, and a pause would not help."""
+    if took_s <= _QUICK_S or (told.all_queues.get("queues") or 0) <= _FEW_QUEUES:
+        return 0.0
+    return min(_REST * took_s, _REST_S_MAX)
+
+
+class Scans:
+    """The scans of one cluster, one at a time."""
+
+    def __init__(self, asking: Asking) -> None:
+        self._asking = asking
+        self._counts: Past[Counted] = Past(RATES_S)
+        self._leader = "", 0                        # the address and the term of the latest scan
+        self._task: asyncio.Task[None] | None = None
+        self._began = 0.0
+        self._latest: Scan | None = None
+        self._rests_until = 0.0
+
+    async def rest(self) -> None:
+        """Wait for the end of the pause, unless that is far off."""
+        left_s = self._rests_until - clock()
+        await asyncio.sleep(left_s if left_s <= _WAIT_S else 0.0)
+
+    async def of_leader(self, address: str, term: int, at: float) -> Scan | None:
+        """Return the newest scan for a poll that began at `at`, or None if the leader gives no
+        statistics."""
+        if self._leader != (address, term):
+            self._start_over(address, term)
+        if not self._is_running and self._rests_until - clock() <= _WAIT_S:
+            self._began = clock()
+            self._task = asyncio.create_task(self._scan(address, at))
+        if self._task is not None:
+            left_s = self._began + max(_WAIT_S, self._asking.limit_s(address)) - clock()
+            finished, _ = await asyncio.wait([self._task], timeout=left_s)
+            for task in finished:
+                task.result()       # raises an unexpected error
+        if self._latest is not None or not self._is_running:
+            return self._latest
+        return await self.without_queues(address)
+
+    async def without_queues(self, address: str) -> Scan | None:
+        """Return the statistics that a node has without a scan, or None if it gives none."""
+        told = await self._asking.statistics(address)
+        return Scan(told, None) if isinstance(told, Statistics) else None
+
+    @property
+    def _is_running(self) -> bool:
+        return self._task is not None and not self._task.done()
+
+    def _start_over(self, address: str, term: int) -> None:
+        """Forget the scans of the previous leader."""
+        if self._task is not None:
+            self._task.cancel()
+        self._leader = address, term
+        self._task = None
+        self._latest = None
+        self._rests_until = 0.0
+
+    async def _scan(self, address: str, at: float) -> None:
+        told = await self._asking.statistics(address, QUEUES_SHOWN)
+        if isinstance(told, str):
+            self._latest = None
+            return
+        counted = Counted(told, self._counts.before(at), at)
+        self._counts.note(at, counted)
+        self._latest = Scan(told, counted)
+        self._rests_until = clock() + rest_s(told, clock() - self._began)
