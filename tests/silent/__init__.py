@@ -1,0 +1,1 @@
+"""A silent machine: a node that is frozen, or whose packets are dropped."""
