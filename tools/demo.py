@@ -30,7 +30,7 @@ sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 from raftnet.cli.arguments import path
 from raftnet.client import Client
 from raftnet.client.core.endpoint import SECRET_VARIABLE, Endpoint, endpoint_of
-from raftnet.errors import MalformedError, RaftnetError
+from raftnet.errors import MalformedError, NoAnswerError, RaftnetError
 from raftnet.input.repeats import RepeatWarningParser
 from raftnet.localcluster.processes import path_for_children
 from raftnet.raft.entry import Entry, EntryKind
@@ -364,7 +364,12 @@ class Demo:
         cluster = self._cluster
         before = cluster.wait_settled(self._ready_s)
         log = self._log()
-        copies = {node.address: self._log(node.address) for node in cluster.nodes}
+        try:
+            copies = {node.address: self._log(node.address) for node in cluster.nodes}
+        except NoAnswerError as error:
+            # After many lost packets a node drops a connection, and a local read is not retried.
+            print(f"            {error}; reading the logs again", flush=True)
+            return None
         after = cluster.wait_settled(self._ready_s)
         ends = {status.last_index for status in (*before.values(), *after.values())}
         return (after, log, copies) if len(ends) == 1 else None
