@@ -131,6 +131,7 @@ FLOORS = {
     "raftnet.client.core": _RULES,
     "raftnet.client.values": _RULES,
     "raftnet.client.calls": _CALLS,
+    "raftnet.client.figures": {"raftnet.client.figures"} | _RULES,
     "raftnet.client.base": _CALLS,
     "raftnet.client.blocking": _BLOCKING,
     "raftnet.client.admin": {"raftnet.client.admin", "raftnet.storage.syncing"} | _BLOCKING,

@@ -12,7 +12,7 @@ from raftnet.client.workers.attempts import Cause
 from raftnet.client.workers.control import Control
 from raftnet.client.workers.core.core import PoolCore
 from raftnet.client.workers.core.jobs import READY, Job, Settings, Worker
-from raftnet.client.workers.pool.tally import outcome_of
+from raftnet.client.workers.pool.outcomes import outcome_of
 from raftnet.wire.queueresults import Outcome
 from raftnet.wire.surveys import POOL_FOLDER
 from tests.workers import causetasks as tasks

@@ -7,7 +7,7 @@ from raftnet.client.workers.core import polling
 from raftnet.client.workers.core.actions import Order
 from raftnet.client.workers.core.jobs import READY, Job
 from raftnet.client.workers.core.suspects import DRAIN_S
-from raftnet.client.workers.pool import polls, publishing, tally
+from raftnet.client.workers.pool import outcomes, polls, publishing
 from tests.workers.pools import LIMIT_S, is_running
 from tests.workers.test_cancelling import StopCase, needs_signals
 from tests.workers.test_core import CoreCase
@@ -72,12 +72,12 @@ class SharedWorker(StopCase):
     def test_an_unknown_task_counts_as_a_failure_but_not_as_an_attempt(self):
         self.queue.configure(delivery_limit=5)
         outcome_of = self.enterContext(mock.patch.object(publishing, "outcome_of",
-                                                         wraps=tally.outcome_of))
+                                                         wraps=outcomes.outcome_of))
         self.start()
         job = self.queue.submit('{"task": "new"}')
         (line,) = self.until(self.logged, "it is given back")
         self.assertEqual((line["outcome"], job.progress().attempt), ("retry", 0))
-        self.assertEqual(tally.outcome_of(*outcome_of.call_args.args), "failed")
+        self.assertEqual(outcomes.outcome_of(*outcome_of.call_args.args), "failed")
 
 
 class Suspects(CoreCase):

@@ -23,7 +23,7 @@ from raftnet.client.workers.core.jobs import Job
 from raftnet.client.workers.failures import NOTICE
 from raftnet.client.workers.pool.cluster import Cluster
 from raftnet.client.workers.pool.log import PoolLog
-from raftnet.client.workers.pool.tally import outcome_of, reason_of
+from raftnet.client.workers.pool.outcomes import outcome_of, reason_of
 from raftnet.errors import RaftnetError
 from raftnet.wire import envelope
 from raftnet.wire.queueresults import Outcome

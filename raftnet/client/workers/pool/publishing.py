@@ -1,4 +1,4 @@
-"""Publisher: writes a pool's figures to the keys of each of its queues (figurekeys.py).
+"""Publisher: writes a pool's figures to the keys of each of its queues (client/figures/).
 
 No job waits for a write. Counts are totals, so the next write makes up for one that has failed. A
 pool without an app publishes a queue only after most of its recent jobs there have failed, or a
@@ -15,6 +15,8 @@ from functools import partial
 from typing import NamedTuple
 
 from raftnet.client.calls.execute import execute
+from raftnet.client.figures.keys import FigureKeys, KeyIds
+from raftnet.client.figures.tally import FAILURES, Tally
 from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.endings import ACK
 from raftnet.client.values.poolfigures import FUNCTION, UNKNOWN, failing
@@ -23,8 +25,7 @@ from raftnet.client.workers.attempts import Cause
 from raftnet.client.workers.core.core import PoolCore
 from raftnet.client.workers.core.jobs import Job
 from raftnet.client.workers.pool.cluster import Cluster
-from raftnet.client.workers.pool.figurekeys import FigureKeys, KeyIds
-from raftnet.client.workers.pool.tally import FAILURES, Tally, outcome_of
+from raftnet.client.workers.pool.outcomes import failure_of, outcome_of
 from raftnet.errors import RaftnetError
 from raftnet.wire.jobs import JOB_QUEUE_BYTES_MAX
 from raftnet.wire.queueresults import Outcome
@@ -125,7 +126,7 @@ class Publisher:
                 if job.cause is Cause.UNKNOWN_TASK:
                     task = UNKNOWN
                 if outcome in FAILURES:
-                    self._tally(queue, task).note_failure(job, self._clock())
+                    self._tally(queue, task).note_failure(failure_of(job), self._clock())
             self._ended[queue, task, outcome].append(job.duration_s)
 
     def _published_name(self, queue: str, task: str) -> str:

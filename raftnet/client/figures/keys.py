@@ -5,9 +5,9 @@ import math
 import os
 from typing import Any, NamedTuple
 
+from raftnet.client.figures.tally import Tally
 from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.figureupdates import encode_update, header_of
-from raftnet.client.workers.pool.tally import Tally
 from raftnet.wire.surveys import POOL_FOLDER
 
 TOTALS_S = 60           # large totals are replaced by the first write after this time

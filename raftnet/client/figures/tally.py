@@ -1,8 +1,8 @@
 """Tally: a pool's counts of the attempts of one task (docs/internals/details.md, Figures).
 
-An *outcome* is one of the words that `outcome_of` returns. A *period* holds the attempts of a
-few seconds. A *kind* of reason stands for all variants of one failure's text, such as "no user 17"
-and "no user 42".
+An *outcome* is one of OUTCOMES in values/poolfigures.py, or RETRY_AFTER_ERROR. A *period* holds the
+attempts of a few seconds. A *kind* of reason stands for all variants of one failure's text, such as
+"no user 17" and "no user 42".
 """
 
 from bisect import bisect_left
@@ -11,14 +11,11 @@ from dataclasses import dataclass
 from itertools import repeat
 from typing import Any, NamedTuple
 
-from raftnet.client.values.endings import CANCELLED
 from raftnet.client.values.poolfigures import EDGES_S, WINDOW_S, Period, kind_of
-from raftnet.client.workers.attempts import Cause
-from raftnet.client.workers.core.jobs import Job
-from raftnet.wire.queueresults import Outcome
 
 RETRY_AFTER_ERROR = "retry after error"     # an outcome that is published as "retry"
 FAILURES = ("failed", RETRY_AFTER_ERROR)    # the outcomes that a period counts as failed
+REASON_CHARACTERS_MAX = 255
 
 _PERIOD_S = 5               # the shortest length of a period
 _PERIODS_MAX = 14
@@ -26,70 +23,15 @@ _HALF_HOUR_S = 1800
 _KINDS_MAX = 100            # the kinds of reason that are remembered
 _KINDS_PUBLISHED = 3
 _FAILED_IDS_MAX = 5
-_REASON_CHARACTERS_MAX = 255
-_TICK_FIELD = b', "tick": "'        # a schedule's message has this field near its end
-_TICK_TAIL_BYTES = 40
-_SHUTDOWNS = (Cause.SHUTDOWN, Cause.INTERRUPTED)
 
 
-def outcome_of(job: Job) -> str:
-    """Return how the figures count the attempt of a job that has left the pool.
+class Failure(NamedTuple):
+    """A failed attempt. `blocks_ticks` means that the job is a schedule's, and is retried. It then
+    holds up the schedule's later messages, which are in the same group."""
 
-    done          The job has succeeded.
-    failed        The job has failed, whether it is retried or becomes a dead letter.
-    retry         The function has asked for a retry, for example by raising Retry.
-    waiting       The job has released its message to continue later, as a workflow does.
-    cancelled     Somebody has cancelled the job.
-    interrupted   Something else has ended the attempt, such as a shutdown or an expired lease.
-
-    `raise Retry from error` has the outcome RETRY_AFTER_ERROR.
-
-    `job.outcome` is a different thing: the cluster's answer to settling the message. Its value DONE
-    means that the command was executed, also for a nack.
-    """
-    assert job.ending is not None
-    verb = job.ending.verb
-    if job.ending == CANCELLED:
-        return "cancelled"
-    if job.is_cancelled and not job.is_acknowledged:
-        return "cancelled"
-    if job.outcome == Outcome.DEAD_LETTERED:
-        return "failed"
-    if job.outcome != Outcome.DONE:     # the lease has expired, or the request was refused
-        return "interrupted"
-
-    if verb == "ack":
-        # The job has a traceback if the function acknowledged the message itself and then raised.
-        # It has a failed result if its return value could not be stored.
-        has_failed_result = job.result is not None and job.result.failed
-        if job.trace or has_failed_result:
-            return "failed"
-        return "done"
-    if verb == "nack":
-        if job.cause in _SHUTDOWNS:
-            return "interrupted"
-        if job.chose_ending and job.trace:
-            return RETRY_AFTER_ERROR
-        if job.chose_ending:
-            return "retry"
-    # A release with a traceback is a failure: the worker could not start the job.
-    if verb == "release" and not job.trace:
-        if job.is_waiting:
-            return "waiting"
-        return "interrupted"
-    # Mostly an ordinary nack after an exception, a crash or a time limit, so the job is retried.
-    # A reject also ends here if the queue has no dead-letter queue.
-    return "failed"
-
-
-def reason_of(job: Job) -> str:
-    """Return the text that says why a job has failed."""
-    if job.result is not None and job.result.failed:
-        return job.result.data.decode(errors="replace")
-    if job.ending is not None and job.ending.reason:
-        return job.ending.reason[:_REASON_CHARACTERS_MAX]
-    last_line = job.trace.rstrip().rpartition("\n")[2]
-    return last_line[:_REASON_CHARACTERS_MAX] or "no reason given"
+    message_id: int
+    reason: str
+    blocks_ticks: bool = False
 
 
 @dataclass(slots=True)
@@ -127,9 +69,7 @@ class Tally:
         self._periods: deque[_PeriodCounts] = deque(maxlen=_PERIODS_MAX)
         self._reasons: dict[bytes, _Reason] = {}        # by kind; the latest is last
         self._failed_ids: deque[int] = deque(maxlen=_FAILED_IDS_MAX)    # of the latest failures
-        # Whether the last failed job is a schedule's, and is retried. It then holds up the
-        # schedule's later messages, which are in the same group.
-        self._blocks_ticks = False
+        self._blocks_ticks = False      # of the last failure
 
     def add(self, outcome: str, durations_s: list[float], now: float) -> None:
         """Count one attempt with this outcome for each of the durations: in the totals, in the
@@ -160,23 +100,20 @@ class Tally:
             self._newer_copy = self._durations.copy()
             self._copied_at = now
 
-    def note_failure(self, job: Job, now: float) -> None:
+    def note_failure(self, failure: Failure, now: float) -> None:
         """Remember why a job has failed. The attempt itself is counted by `add`."""
-        text = reason_of(job)
-        kind = kind_of(text)
+        kind = kind_of(failure.reason)
         weight = 1.0
         earlier = self._reasons.pop(kind, None)
         if earlier is not None:
             weight += earlier.weight_at(now)
-        self._reasons[kind] = _Reason(now, weight, text)
+        self._reasons[kind] = _Reason(now, weight, failure.reason)
         if len(self._reasons) > _KINDS_MAX:
             oldest_kind = next(iter(self._reasons))
             del self._reasons[oldest_kind]
 
-        message = job.message
-        self._failed_ids.append(message.id)
-        self._blocks_ticks = (job.outcome == Outcome.DONE and bool(message.group)
-                              and _TICK_FIELD in message.data[-_TICK_TAIL_BYTES:])
+        self._failed_ids.append(failure.message_id)
+        self._blocks_ticks = failure.blocks_ticks
 
     def periods(self, now: float) -> list[Period]:
         """Return the last periods in which attempts have ended, the oldest first."""
