@@ -8,6 +8,7 @@ import unittest
 from unittest import mock
 
 from raftnet.client.figures import keys as figurekeys
+from raftnet.client.figures.queuefigures import CHANGED_S, TASKS_MAX
 from raftnet.client.values.endings import ACK, Ending
 from raftnet.client.values.figureupdates import (
     StoredValue,
@@ -19,7 +20,7 @@ from raftnet.client.values.poolfigures import Figures, decode
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.workers.core.core import PoolCore
 from raftnet.client.workers.core.jobs import FINISHED, Job, Settings, Worker
-from raftnet.client.workers.pool.publishing import CHANGED_S, TASKS_MAX, Publisher
+from raftnet.client.workers.pool.publishing import Publisher
 from raftnet.errors import ErrorCode, RefusedError
 from raftnet.report import taskviews
 from raftnet.wire.queueresults import Outcome
