@@ -44,9 +44,10 @@ class Browser:
         theirs_in, self._out = os.pipe()
         self._in, theirs_out = os.pipe()
         sandbox = ["--no-sandbox"] if os.geteuid() == 0 else []     # root may not have one
-        # It talks at descriptors 3 and 4.
+        # It talks at descriptors 3 and 4. dash cannot duplicate a descriptor above 9 with <&.
+        script = f'exec "$0" "$@" 3</dev/fd/{theirs_in} 4>/dev/fd/{theirs_out}'
         self._process = subprocess.Popen(
-            ["/bin/sh", "-c", f'exec "$0" "$@" 3<&{theirs_in} 4>&{theirs_out}', PROGRAM, *_FLAGS,
+            ["/bin/sh", "-c", script, PROGRAM, *_FLAGS,
              *self._flags, *sandbox, f"--user-data-dir={self._profile}", "about:blank"],
             stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
             pass_fds=(theirs_in, theirs_out), start_new_session=True)
