@@ -183,6 +183,7 @@ class Channel(virtual.Channel):
                                             "was not published by Celery; it is now a dead letter")
             self._settle(tag, Ending.REJECT)
             return None
+        message.leased = leased     # for the figures
         if no_ack:
             self._settle(tag, Ending.ACK)
         return message

@@ -23,6 +23,7 @@ class Cluster(NamedTuple):
     prefix: str                 # the start of the name of every queue and key
     lease_s: float
     has_redis_priorities: bool  # 0 is the highest priority
+    publishes_figures: bool
 
     @property
     def key_owner(self) -> str:
@@ -44,7 +45,8 @@ def cluster_of(url: str, options: Mapping[str, Any]) -> Cluster:
     return Cluster(client=_shared_client(url, timeout_s),
                    prefix=prefix,
                    lease_s=_seconds(options, "lease_s", _DEFAULT_LEASE_S),
-                   has_redis_priorities=bool(options.get("redis_priorities")))
+                   has_redis_priorities=bool(options.get("redis_priorities")),
+                   publishes_figures=_switch(options, "publish_figures", default=True))
 
 
 def check_single_url(urls: Sequence[str]) -> None:
@@ -80,6 +82,16 @@ def _seconds(options: Mapping[str, Any], name: str, default: float) -> float:
         raise ImproperlyConfigured(f"raftnet: the transport option {name} must be a number of "
                                    f"seconds from 1 to {_OPTION_S_MAX}, not {seconds!r}")
     return seconds
+
+
+def _switch(options: Mapping[str, Any], name: str, default: bool) -> bool:
+    """Also accept a text, because applications such as Airflow pass on those of their settings."""
+    value = options.get(name, default)
+    word = str(value).lower()
+    if word not in ("true", "false", "1", "0"):
+        raise ImproperlyConfigured(
+            f"raftnet: the transport option {name} must be True or False, not {value!r}")
+    return word in ("true", "1")
 
 
 @functools.cache

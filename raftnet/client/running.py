@@ -3,7 +3,7 @@
 import contextlib
 import functools
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from typing import Any
 
 from raftnet.client.blocking.stopping import Stop
@@ -12,10 +12,11 @@ from raftnet.client.calls.state import CallerState
 from raftnet.client.calls.steps import Operation, Question
 from raftnet.client.client import Client
 from raftnet.client.queue import Queue
-from raftnet.client.values.checks import key_name
+from raftnet.client.values.checks import key_name, queue_name
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.errors import RaftnetError
 from raftnet.wire.frames import Kind
+from raftnet.wire.slots import slot_of
 from raftnet.wire.watches import WatchWhat, decode_watch_event, encode_watch
 
 _LEASE_WAIT_S = 20.0        # the longest wait that protocol.md recommends
@@ -24,6 +25,11 @@ _LEASE_WAIT_S = 20.0        # the longest wait that protocol.md recommends
 def perform(client: Any, call: Callable[[CallerState], Operation[Any]]) -> Any:
     """Return the operation's result. With an AsyncClient, return an awaitable."""
     return client._perform(call(client._caller))
+
+
+def shard_of(client: Client, queue: str) -> Hashable:
+    """Return a value that the queues of one shard share, as far as the client knows."""
+    return client._caller.client_state.routes.owner_of(slot_of(queue_name(queue)))
 
 
 def lease_until_stopped(queue: Queue, lease_s: float, count: int,

@@ -21,7 +21,9 @@ class Renewals(FailingLeaderCase):
         self.client = self.enterContext(Client(self.addresses, _TIMEOUT_S))
         errors = []
         self.addCleanup(self.assertEqual, errors, [])
-        self.keeper = LeaseKeeper(Cluster(self.client, "", lease_s, False), errors.append)
+        cluster = Cluster(self.client, "", lease_s, has_redis_priorities=False,
+                          publishes_figures=False)
+        self.keeper = LeaseKeeper(cluster, errors.append)
         self.addCleanup(self.keeper.join)
         self.addCleanup(self.keeper.close)
         self.hold("running", lease_s)

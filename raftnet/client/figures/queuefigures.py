@@ -35,6 +35,7 @@ class RunningJob(NamedTuple):
     attempt: int
     started: float
     state: str
+    task_id: str = ""       # Celery's
 
 
 def can_have_figures(queue: str) -> bool:
@@ -113,7 +114,10 @@ class QueueFigures:
 
     def _running_row(self, job: RunningJob, now: float) -> list[Any]:
         age_s = round(now - job.started, 1)
-        return [job.id, job.task or self._fallback_name, job.attempt, age_s, job.state]
+        row = [job.id, job.task or self._fallback_name, job.attempt, age_s, job.state]
+        if job.task_id:
+            row.append(job.task_id)
+        return row
 
     def _published_name(self, task: str) -> str:
         has_no_room = task not in self._tallies and len(self._tallies) >= TASKS_MAX

@@ -89,7 +89,8 @@ class TaskFigures:
 @dataclass(frozen=True)
 class ActiveJob:
     """A job that a worker has been running for `seconds`. Its `state` is "running", "stopping", or
-    "lost" if the pool no longer has its lease, as after a purge."""
+    "lost" if the pool no longer has its lease, as after a purge. Only a task of Celery has a
+    `task_id`."""
 
     queue: str
     id: int
@@ -97,13 +98,15 @@ class ActiveJob:
     attempt: int
     seconds: float
     state: str
+    task_id: str = ""
 
 
 @dataclass
 class PoolInfo:
     """A worker pool. `name` is host:pid, and `started` a Unix time. Its `state` is "running",
     "exited", or "silent" if it was killed or cannot write. `busy` counts the running jobs, of which
-    `running` lists up to 1,000 for each queue."""
+    `running` lists up to 1,000 for each queue. If the pool is a Celery worker, `celery` is its node
+    name, such as celery@host."""
 
     name: str
     id: str
@@ -114,6 +117,7 @@ class PoolInfo:
     state: str
     busy: int
     running: list[ActiveJob]
+    celery: str = ""
 
 
 class Record(NamedTuple):
@@ -147,6 +151,10 @@ class Figures:
                 sums.setdefault((record.queue, task), TaskFigures()).add(figures)
         return sums
 
+    def celery_queues(self) -> set[str]:
+        """Return the queues that Celery workers serve."""
+        return {record.queue for record in self.records if record.pool.celery}
+
     def pools(self) -> list[PoolInfo]:
         """Return each pool once, with all of its queues."""
         found: dict[str, PoolInfo] = {}
@@ -167,13 +175,14 @@ def decode(key: bytes, value: bytes, age_s: float) -> Record | None:
         state = ("exited" if found["next_s"] is None else
                  "silent" if age_s > _number(found["next_s"]) + _LATE_S else "running")
         running = [ActiveJob(queue, _count(id), _text(task), _count(attempt),
-                             round(_number(seconds) + age_s, 1), _text(its_state))
-                   for id, task, attempt, seconds, its_state, *_ in found["running"]
+                             round(_number(seconds) + age_s, 1), _text(its_state),
+                             _text(more[0]) if more else "")
+                   for id, task, attempt, seconds, its_state, *more in found["running"]
                    if state == "running"]
         return Record(queue, PoolInfo(
             _text(found["name"]), pool_id.decode(), [queue], _count(found["processes"]),
             _count(found["concurrency"]), _number(found["started"]), state,
-            _count(found["busy"]) if running else 0, running),
+            _count(found["busy"]) if running else 0, running, _text(found.get("celery", ""))),
             {_text(task): _decode_task(each, age_s) for task, each in found["tasks"].items()})
     except (ValueError, LookupError, TypeError, AttributeError, RecursionError):
         return None
