@@ -12,11 +12,21 @@ _JOBS_MIN = 3           # if fewer jobs have caused the latest failures, their a
 def failure_advice(figures: Figures, queue: bytes) -> str:
     """Return what to do about the failures in a queue."""
     option = queue_option(queue) or "-q QUEUE"
-    advice = f"Show the jobs with `inspect {option} --state retrying`, and all tasks with `tasks`"
     tasks = [each for (name, _), each in figures.tasks().items() if to_bytes(name) == queue]
+    if queue in map(to_bytes, figures.celery_queues()):
+        return _celery_advice(option, tasks)
+    advice = f"Show the jobs with `inspect {option} --state retrying`, and all tasks with `tasks`"
     if _fail_as_a_whole(tasks):
         return f"{advice}. To save their attempts until a fix is deployed, `pause {option}`"
     return f"{advice}. To remove a job that cannot succeed, `cancel {option} ID`"
+
+
+def _celery_advice(option: str, tasks: list[TaskFigures]) -> str:
+    """Celery acknowledges a failed task, so the queue has no job to show or to cancel."""
+    advice = "The tracebacks are in the logs of the Celery workers. Show all tasks with `tasks`"
+    if _fail_as_a_whole(tasks):
+        return f"{advice}. To keep the waiting tasks until a fix is deployed, `pause {option}`"
+    return advice
 
 
 def _fail_as_a_whole(tasks: list[TaskFigures]) -> bool:

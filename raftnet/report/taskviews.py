@@ -51,7 +51,8 @@ def task_rows(figures: Figures) -> list[Object]:
 
 def running_rows(figures: Figures) -> list[Object]:
     """Return a row for each running job, the longest running first."""
-    return sorted((vars(job) | {"pool": each.pool.name, "progress": None, "arguments": None}
+    return sorted((vars(job) | {"pool": each.pool.name, "celery": each.pool.celery,
+                                "progress": None, "arguments": None}
                    for each in figures.records for job in each.pool.running),
                   key=lambda row: (-row["seconds"], row["id"]))
 
@@ -98,7 +99,8 @@ def missing(figures: Figures) -> list[str]:
                      "reporting if it is killed, or cannot write to the cluster")
     if others := sorted(figures.consumers - {pool.name for pool in pools}):
         texts.append(f"there are no figures for {_named(others, 'consumer')}: they come only from "
-                     "pools that run an app with raftnet 0.2.0 or later")
+                     "pools that run an app with raftnet 0.2.0 or later, and from Celery workers "
+                     "with 0.4.0 or later")
     return texts
 
 

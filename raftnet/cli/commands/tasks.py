@@ -23,16 +23,16 @@ _TASKS = ("queue", "task", "per_minute", "running", "done", "failed", "median_s"
 _RUNNING = ("queue", "id", "task", "attempt", "pool", "seconds", "state", "progress")
 _POOLS = ("name", "state", "processes", "concurrency", "busy", "queues")
 _TIMES = {"median_s": "MEDIAN", "p95_s": "P95", "seconds": "TIME"}
-_TITLES = _TIMES | {"per_minute": "PER MIN"}
+_TITLES = _TIMES | {"per_minute": "PER MIN", "task_id": "CELERY ID"}
 
 
 @COMMANDS.add(
     "tasks", (Section.JOBS, 0, "show slow and failing tasks, or the running jobs"),
     "Show the figures of each task, summed over the worker pools of the last hour: the attempts of "
     "the last minute, the running, done and failed attempts, the median and 95th percentile of "
-    "their durations, and the commonest recent reason for a failure. Pools that run an app publish "
-    "these figures every few seconds. Anything that is missing is reported on stderr. Exits with "
-    "status 3 if there is nothing to show.",
+    "their durations, and the commonest recent reason for a failure. Pools that run an app, and "
+    "Celery workers, publish these figures every few seconds. Anything that is missing is reported "
+    "on stderr. Exits with status 3 if there is nothing to show.",
     argument("-q", "--queue", metavar="QUEUE", type=kinds.queue,
              help="show only this queue (default: all queues)"),
     one_of(argument("--sort", metavar="COLUMN", type=str.lower, choices=tuple(_ORDERS),
@@ -40,7 +40,7 @@ _TITLES = _TIMES | {"per_minute": "PER MIN"}
                     "queue and name)"),
            argument("--running", action="store_true", help="list the running jobs, each with its "
                     "pool, time, reported progress and, unless piped, arguments; "
-                    "`cancel --running` stops one"),
+                    "`cancel --running` stops one, unless it is Celery's"),
            argument("--pools", action="store_true", help="list the worker pools")),
     stray_word="queue", examples=("tasks", "tasks --sort p95", "tasks -q jobs --running"))
 def tasks(client: Client, arguments: argparse.Namespace, output: Output) -> int:
@@ -55,6 +55,8 @@ def tasks(client: Client, arguments: argparse.Namespace, output: Output) -> int:
         if output.readable or output.as_json:       # scripts rely on the columns of piped output
             columns += ("arguments",)
             perform(client, lambda _: taskviews.add_arguments(rows))
+            if any(row["celery"] for row in rows):
+                columns += ("task_id",)
     elif arguments.pools:
         columns = _POOLS
         rows = [vars(pool) | {"queues": list(map(_name, pool.queues)),

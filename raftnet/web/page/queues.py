@@ -41,9 +41,11 @@ async def list_queues(stream: Stream, limit: int, order: str, find: str, backlog
         after=_behind(after, order) if after else None, fold_dead=True)
     shown = found["queues"][:limit]
     last = shown[-1] if 0 < limit < len(found["queues"]) else None
+    celery_queues = _celery_queues(stream)
     return {"time": found["time"], "count": found["all_queues"].get("queues") or 0,
             "behind": found["all_queues"].get("behind") or 0,
-            "queues": [_row(stream, queue) for queue in shown],
+            "queues": [_row(stream, queue) | {"celery": name_of(queue) in celery_queues}
+                       for queue in shown],
             "lines": _axis(STEPS[0]), "totals_since": _totals_since(stream),
             "more": last and f"{last.get(order) or 0}/{path_of(name_of(last))}"}
 
@@ -88,6 +90,13 @@ def _activity(stream: Stream, queue: Object, line: list[Point | None]) -> Object
         for column in ("waiting", "oldest_ready_ms", "acknowledged", "returned")}
 
 
+def _celery_queues(stream: Stream) -> set[bytes]:
+    """Return the queues of Celery workers. Their counters do not tell failures from successes."""
+    if stream.report is None or stream.report.look.figures is None:
+        return set()
+    return set(map(to_bytes, stream.report.look.figures.celery_queues()))
+
+
 def _pool(queue: Object, rates: Object, line: list[Point | None]) -> str | None:
     """Return the state of a queue's consumers, or None if there is no backlog and no sign of one.
 
@@ -119,7 +128,7 @@ async def figures(stream: Stream, name: bytes) -> Object:
     found = await stream.observer.queues(1, "name", prefix=name.decode("utf-8", "surrogateescape"))
     counted = next((each for each in found["queues"] if name_of(each) == name), _UNUSED)
     return _activity(stream, counted, _line(stream, name, STEPS[0])) | {
-        "totals_since": _totals_since(stream)}
+        "totals_since": _totals_since(stream), "celery": name in _celery_queues(stream)}
 
 
 # --- plots

@@ -39,12 +39,14 @@ async def get_tasks(call: Call) -> Response:
     figures, links = Figures(), dict[str, Object]()
     for shard, part in zip(numbers, await asyncio.gather(*(_figures(call, n) for n in numbers))):
         figures.add(part)
-        links |= {each.queue: link_to(to_bytes(each.queue)) | {"shard": shard}
+        celery_queues = part.celery_queues()
+        links |= {each.queue: link_to(to_bytes(each.queue))
+                  | {"shard": shard, "celery": each.queue in celery_queues}
                   for each in part.records}
     find = call.given.get("find", "").casefold()
     tasks, running = ([row for row in rows if any(
         find in printable(to_bytes(str(row.get(column, "")))).casefold()
-        for column in ("queue", "task", "id"))]
+        for column in ("queue", "task", "id", "task_id"))]
         for rows in (taskviews.task_rows(figures), taskviews.running_rows(figures)))
     shown = running[:_RUNNING_SHOWN]
     with contextlib.suppress(RaftnetError, TimeoutError):

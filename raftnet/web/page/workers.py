@@ -74,6 +74,7 @@ class Held(NamedTuple):
     body: bytes | None = None
     size: int = 0
     task: str = ""          # only if a pool runs the job without a lease
+    task_id: str = ""       # only if that job is a task of Celery
 
 
 @dataclass(slots=True)
@@ -194,14 +195,16 @@ class Survey:
 
 
 def _add_running(readings: dict[bytes, Reading], figures: Figures, now: float) -> None:
-    """Add the jobs that keep a worker busy without a lease, as after a purge."""
+    """Add the jobs that keep a worker busy without a lease: those that were purged, and the tasks
+    that Celery acknowledges at their start."""
     known = {(consumer, each.id) for leases, _ in readings.values() for consumer, each in leases}
     for name, pool, _ in figures.records:
         queue, consumer = to_bytes(name), Consumer("named", pool.name.encode())
         for job in pool.running:
             if (consumer, job.id) not in known and (job.seconds > _STUCK_S or job.state == "lost"):
-                readings.setdefault(queue, ([], Counter()))[0].append(
-                    (consumer, Held(now - job.seconds, job.id, job.attempt, queue, task=job.task)))
+                held = Held(now - job.seconds, job.id, job.attempt, queue, task=job.task,
+                            task_id=job.task_id)
+                readings.setdefault(queue, ([], Counter()))[0].append((consumer, held))
 
 
 def shares(counts: dict[bytes, int]) -> dict[bytes, int]:
@@ -307,6 +310,7 @@ def _row(survey: Survey, state: str, consumer: Consumer, queues: dict[bytes, Act
         "messages": [{"id": each.id, "attempt": each.attempt, "since": round(each.since, 1),
                       "queue": link_to(each.queue), "text": _preview(each)}
                      | ({"task": each.task} if each.task else task_object(each.body or b""))
+                     | ({"task_id": each.task_id} if each.task_id else {})
                      | celery_object(each.body or b"")
                      for each in held[:MESSAGES_SHOWN]]}
 

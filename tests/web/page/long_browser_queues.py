@@ -102,7 +102,7 @@ class QueuesTest(unittest.TestCase):
         self.assertEqual(page.run("document.documentElement.scrollWidth"), 390)
         page.click(".queues .leased a[href='#/queues/mail/running']")
         self.shows("document.querySelector('.figures')", r"^ready\n4\noldest ready\n\d+ s\n"
-                   r"consumers\nbusy\n[^]*done, .*\n3\nfailed, .*\n1$")
+                   r"consumers\nbusy\n[^]*acknowledged, .*\n3\nfailed, .*\n1$")
 
     def test_a_pause_survives_the_settings_form(self):
         queue, page = self.client.queue("held"), self.page

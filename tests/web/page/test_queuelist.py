@@ -83,6 +83,7 @@ class FiguresTest(ListCase):
     def test_the_start_of_the_totals(self):
         for counted_after, since in ((0, None), (1, None), (2, 940)):
             self.stream.report = SimpleNamespace(
+                look=SimpleNamespace(figures=None),
                 queues=None, moment=SimpleNamespace(time=1_000.0), leader=SimpleNamespace(
                     numbers={"counted_after": counted_after, "uptime_ms": 60_000}))
             self.assertEqual((self.page()["totals_since"], self.figures()["totals_since"]),

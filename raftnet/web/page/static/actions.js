@@ -26,9 +26,13 @@ export const ACTIONS = {
     action("Delete", "Deleted", "cancel", "Delete", true),
   ],
 };
-// Promoting does not end the wait of a workflow, or of a call that is held until a commit.
-export const actionsFor = (kind, mustWait) =>
-  ACTIONS[kind].filter(({route}) => !mustWait || route !== "promote");
+export const isCeleryTask = message => "task_id" in message;
+// Promoting does not end the wait of a workflow, or of a call that is held until a commit. Only
+// Celery can stop one of its tasks.
+export const actionsFor = (kind, mustWait, isCelery) =>
+  ACTIONS[kind]
+    .filter(({route}) => !mustWait || route !== "promote")
+    .filter(each => !isCelery || each !== STOP);
 const EFFECTS = {
   redrive: "Each goes back to the queue in which it failed.",
   promote: "They become ready without waiting until they are due.",

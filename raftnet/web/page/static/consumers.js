@@ -19,7 +19,10 @@ const isLong = (message, now) => now - message?.since > LONG_S;
 function message(each, now, hasQueues) {
   const long = isLong(each, now);
   // A call starts with the name of its task, which the row already shows.
-  const text = each.call?.slice(each.task.length) ?? each.text;
+  const text = each.call?.slice(each.task.length) ?? each.text ?? each.task_id;
+  // Celery has acknowledged this task at its start, so there is no message to link to.
+  const isGone = each.task_id && !each.call;
+  const href = each.task ? `#/queues/${each.queue.path}/jobs/${each.id}` : running(each.queue);
   return h(
     "li",
     {key: `${each.queue.path}/${each.id}`},
@@ -30,8 +33,8 @@ function message(each, now, hasQueues) {
       long && ", long-running",
     ),
     h(
-      "a",
-      {href: each.task ? `#/queues/${each.queue.path}/jobs/${each.id}` : running(each.queue)},
+      isGone ? "span" : "a",
+      isGone ? {} : {href},
       hasQueues && [name(each.queue.name), " "],
       `#${each.id}`,
     ),
@@ -160,7 +163,7 @@ export function open(_, redraw) {
         h(
           "p",
           {class: "about footnote"},
-          "A worker pool is one consumer, named host:pid. " +
+          "A worker pool or a Celery worker is one consumer, named host:pid. " +
             "Times count from the delivery, also for prefetched messages.",
         ),
       ];

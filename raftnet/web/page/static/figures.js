@@ -24,8 +24,11 @@ export function consumers({pool, waiting}) {
 export const oldest = ({oldest_ready_ms: ms, ready}) =>
   ready && ms !== null ? (ms < 1000 ? "< 1 s" : duration(ms / 1000)) : figure(0, "–");
 
+// In place of the failures of a queue of Celery, most of which the queue cannot count.
+export const seeTasks = () => h("a", {href: "#/tasks", class: "see-tasks"}, "see Tasks");
+
 // The leader's start is an estimate, so it is shown without seconds.
-export const aboutTotals = ({totals_since: since}) =>
+export const aboutTotals = ({totals_since: since}, hasCelery) =>
   h(
     "p",
     {class: "about totals"},
@@ -33,6 +36,7 @@ export const aboutTotals = ({totals_since: since}) =>
     since
       ? `the leader's process started (${moment(since).slice(0, -3)}) or installed a snapshot.`
       : "the cluster was created; a leader that restarts counts from 0 again.",
+    hasCelery && " Celery also acknowledges tasks that fail or retry. The Tasks view counts those.",
   );
 
 export function figures(data, hasGroups) {
@@ -42,8 +46,8 @@ export function figures(data, hasGroups) {
     ["consumers", consumers(data)],
     hasGroups && ["groups", figure(data.groups)],
     ["in/s", figure(data.in, rate(data.in))],
-    ["done", figure(data.acknowledged), data.out],
-    ["failed", figure(data.returned), data.failing],
+    ["acknowledged", figure(data.acknowledged), data.out],
+    data.celery ? ["failed", seeTasks()] : ["failed", figure(data.returned), data.failing],
   ];
   return [
     h(
@@ -60,6 +64,6 @@ export function figures(data, hasGroups) {
           ),
         ),
     ),
-    aboutTotals(data),
+    aboutTotals(data, data.celery),
   ];
 }

@@ -44,6 +44,7 @@ async function inTab(run, queue, tab, after) {
 }
 
 async function inHistory(run, queue, after) {
+  if (queue.celery) return; // its workers keep no history
   let left = run.limit;
   do {
     const query = {find: run.find, task: run.task, limit: Math.min(left, PAGE_MAX)};

@@ -1,7 +1,7 @@
 // The view of one job: its state, result or record, its parent, and the timeline of its workflow.
 
 import {h} from "./dom.js";
-import {ACTIONS, actionsFor, actOnOne} from "./actions.js";
+import {ACTIONS, actionsFor, actOnOne, isCeleryTask} from "./actions.js";
 import {feed} from "./ask.js";
 import {eventForms} from "./event.js";
 import {expand, row} from "./message.js";
@@ -76,7 +76,7 @@ export function open([path, , id], redraw) {
     const isWorkflow = job.steps.length > 0 && job.state !== "dead";
     const shown = {...job.message, waits: isWorkflow && job.state === "waiting" && "waiting"};
     // Unlike Cancel, Stop also ends the children.
-    const actions = actionsFor(job.state, shown.waits || job.held).map(action =>
+    const actions = actionsFor(job.state, shown.waits || job.held, isCeleryTask(shown)).map(action =>
       isWorkflow && action.isFinal ? ACTIONS.running[0] : action,
     );
     const button = action =>

@@ -154,7 +154,7 @@ export const spans = (chosen, choose) =>
 const MOVES = {ArrowLeft: -1, ArrowRight: 1, PageDown: -10, PageUp: 10, Home: -1e3, End: 1e3};
 
 // What a queue held, or all of them, and what went through.
-export function pastPlots(data) {
+export function pastPlots(data, hasFailures = true) {
   const last = data.ready.length - 1;
   const mark = (event, at) => {
     back = last - within(at, last);
@@ -176,9 +176,10 @@ export function pastPlots(data) {
     },
   };
   const lines = names => Object.entries(names).map(([field, name]) => [name, data[field]]);
+  const rates = {in: "in", out: "acknowledged", ...(hasFailures && {failed: "failed"})};
   const plots = () => [
     plot("Messages", data, lines({ready: "ready", leased: "running"}), number, controls),
-    plot("Per second", data, lines({in: "in", out: "done", failed: "failed"}), rate, controls),
+    plot("Per second", data, lines(rates), rate, controls),
   ];
   return h("div", {class: "plots"}, plots());
 }

@@ -159,13 +159,13 @@ export function open([path, tab], redraw) {
     redraw();
   };
 
-  const plots = () =>
+  const plots = found =>
     past.data &&
     h(
       "section",
       {key: "plots"},
       h("div", {class: "tools"}, h("h2", {}, "History"), spans(span, choose)),
-      pastPlots(past.data),
+      pastPlots(past.data, !found.celery),
     );
 
   return {
@@ -217,10 +217,10 @@ export function open([path, tab], redraw) {
         figures(found, hasGroups),
         limits(found),
         messages.draw(found, moment.time, canAct),
-        sending(canAct),
+        !found.celery && sending(canAct), // Celery reads only the messages that it has published
         subscriptions(found),
         schedules(found),
-        plots(),
+        plots(found),
         settings(found, canAct, data.again),
         danger(found, canAct),
       ];

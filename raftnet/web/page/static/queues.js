@@ -2,7 +2,7 @@
 
 import {h} from "./dom.js";
 import {command, feed, outdated} from "./ask.js";
-import {aboutTotals, consumers, oldest} from "./figures.js";
+import {aboutTotals, consumers, oldest, seeTasks} from "./figures.js";
 import {pastPlots, spans, spark} from "./plot.js";
 import {count, encode, figure, name, number, pausedMark, rate} from "./text.js";
 
@@ -15,7 +15,7 @@ const COLUMNS = [
   ["behind", "Behind", "Waiting for earlier messages of the same group", "behind"],
   ["waiting", "Consumers", "Sorts by the number of idle consumers"],
   ["in", "In/s"],
-  ["acknowledged", "Done", "Messages acknowledged or dequeued: total and rate"],
+  ["acknowledged", "Acknowledged", "Messages acknowledged or dequeued: total and rate"],
   ["returned", "Failed", "Failed attempts: total and rate"],
   ["dead_letters", "Dead", "Messages in this queue's dead-letter queue", "dead"],
   ["line", "Last 15 min"],
@@ -28,6 +28,7 @@ function cell(queue, [column, title, , tab], lines) {
     shown;
   if (column === "line") return h("td", {class: "line"}, spark(value, lines));
   if (column === "waiting") [value, shown] = [queue.pool, consumers(queue)];
+  else if (column === "returned" && queue.celery) [value, shown] = [true, seeTasks()];
   else if (column === "oldest_ready_ms") shown = oldest(queue);
   else if (column === "in") shown = figure(value, rate(value));
   else if (value && column in RATES)
@@ -40,6 +41,8 @@ function cell(queue, [column, title, , tab], lines) {
     shown,
   );
 }
+
+const totals = data => aboutTotals(data, data.queues.some(each => each.celery));
 
 const row = (queue, columns, lines) =>
   h(
@@ -163,7 +166,7 @@ export function queueTable(redraw, limit, heading) {
   }
 
   function content(data) {
-    if (data.queues.length) return [rows(data), pager(data), aboutTotals(data)];
+    if (data.queues.length) return [rows(data), pager(data), totals(data)];
     if (find || backlog)
       return h(
         "p",

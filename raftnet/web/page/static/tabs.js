@@ -1,7 +1,7 @@
 // A queue's messages: a tab for each state, with search, paging and actions.
 
 import {h} from "./dom.js";
-import {actionsFor, actOnAll, actOnOne} from "./actions.js";
+import {actionsFor, actOnAll, actOnOne, isCeleryTask} from "./actions.js";
 import {act, feed, sure} from "./ask.js";
 import {listing} from "./listing.js";
 import {expand, row} from "./message.js";
@@ -223,7 +223,7 @@ export function tabs(path, wanted, redraw, changed) {
         now,
         opened: opened.get(id) ?? {},
         toggle: part => toggle(id, part),
-        buttons: gone || actionsFor(shown.kind, message.waits).map(button),
+        buttons: gone || actionsFor(shown.kind, message.waits, isCeleryTask(message)).map(button),
         isGone: gone,
         isLimited: found.limited,
         find,
@@ -275,6 +275,7 @@ export function tabs(path, wanted, redraw, changed) {
   function tools(canAct) {
     const some = selected();
     const areWorkflows = list.page?.messages.length && list.page.messages.every(it => it.waits);
+    const hasCeleryTasks = list.page?.messages.some(isCeleryTask);
     const isReady = some !== 0 && !list.isNew && !list.error && typed.trim() === find;
     const button = action =>
       h(
@@ -302,7 +303,7 @@ export function tabs(path, wanted, redraw, changed) {
         value: typed,
         oninput: search,
       }),
-      h("p", {class: "actions"}, actionsFor(kind(), areWorkflows).map(button)),
+      h("p", {class: "actions"}, actionsFor(kind(), areWorkflows, hasCeleryTasks).map(button)),
     );
   }
 

@@ -1,6 +1,7 @@
 // The view of one task: its jobs in one queue, grouped by state.
 
 import {h} from "./dom.js";
+import {feed} from "./ask.js";
 import {FINISHED, Run} from "./finder.js";
 import {historyNotes, jobList} from "./search.js";
 import {clock, name, readable, visible} from "./text.js";
@@ -13,10 +14,20 @@ const GROUPS = [
   {title: "Waiting", states: ["waiting", "ready", "scheduled", "behind"]},
   {title: "Finished", states: [FINISHED, "done", "failed", "cancelled", "skipped"]},
 ];
+// Celery acknowledges a task when it starts or ends, and its retry is a new message.
+const CELERY_GROUPS = [
+  {title: "Prefetched or running", states: ["running"]},
+  {title: "Rejected or requeued", states: ["retrying", "dead"]},
+  {title: "Waiting", states: ["ready", "scheduled"]},
+];
+const CELERY_NOTE =
+  "These are the messages that Celery has not acknowledged yet. " +
+  "The tracebacks of failed tasks are in the logs of its workers, and in its results.";
 
 export function open([path, encodedTask], redraw) {
   const queue = {path, name: readable(path)};
   const task = readable(encodedTask);
+  const details = feed(`page/queues/${path}`, redraw);
   let run = null;
   let startedAt = 0;
 
@@ -56,6 +67,7 @@ export function open([path, encodedTask], redraw) {
     back: "#/tasks",
     look() {},
     end() {
+      details.end();
       run.isStopped = true;
     },
     draw: () => [
@@ -75,7 +87,9 @@ export function open([path, encodedTask], redraw) {
         !run.isDone && h("span", {class: "about"}, " Looking …"),
       ),
       run.error && h("p", {class: "error", role: "alert"}, run.error),
-      GROUPS.map(group),
+      details.data?.celery
+        ? [h("p", {class: "about"}, CELERY_NOTE), CELERY_GROUPS.map(group)]
+        : GROUPS.map(group),
     ],
   };
 }

@@ -39,6 +39,9 @@ function taskLink({queue, task}) {
   return h("a", {href: taskAddress(queue, task)}, label);
 }
 
+// A retry of Celery is a new message, so the queue has no retrying jobs.
+const queueTab = ({failing, queue}) => (failing && !queue.celery ? "retrying" : "ready");
+
 const taskRow = each => ({
   key: `${each.queue.path}/${each.task}`,
   cells: [
@@ -48,38 +51,46 @@ const taskRow = each => ({
       each.reason && h("p", {class: "about error", dir: "auto"}, visible(each.reason)),
       each.retry > 0 && h("p", {class: "about"}, `${count(each.retry, "attempt")} raised Retry`),
     ],
-    h("a", {href: address(each.queue, each.failing ? "retrying" : "ready")}, name(each.queue.name)),
+    h("a", {href: address(each.queue, queueTab(each))}, name(each.queue.name)),
     ...COLUMNS.slice(2).map(([field, , show]) => show(each[field])),
   ],
 });
+
+function jobLink(job) {
+  const label = [`#${job.id} `, name(visible(job.task))];
+  // Unless a task has acks_late, Celery acknowledges its message at the start.
+  if (job.celery && job.arguments === null) return label;
+  return h("a", {href: address(job.queue, `jobs/${job.id}`)}, label);
+}
+
+const stopButton = (job, canAct) =>
+  h(
+    "button",
+    {
+      class: "danger",
+      disabled: !canAct || job.state === "stopping",
+      "aria-label": `Stop: job ${job.id}`,
+      onclick: () => actOnOne(ACTIONS.running[0], job.queue.path, job.id),
+    },
+    "Stop",
+  );
 
 const jobRow = (each, canAct) => ({
   key: `${each.queue.path}/${each.id}/${each.attempt}`,
   cells: [
     [
-      h(
-        "a",
-        {href: address(each.queue, `jobs/${each.id}`)},
-        `#${each.id} `,
-        name(visible(each.task)),
-      ),
+      jobLink(each),
       each.state !== "running" && h("p", {class: "about bound"}, STATES[each.state]),
     ],
-    each.arguments && h("code", {dir: "ltr"}, each.arguments),
+    [
+      each.arguments && h("code", {dir: "ltr"}, each.arguments),
+      each.celery && h("p", {class: "about"}, "Celery task id: ", name(visible(each.task_id))),
+    ],
     name(each.queue.name),
-    name(each.pool),
+    [name(each.pool), each.celery && h("p", {class: "about"}, name(visible(each.celery)))],
     [duration(Math.max(1, each.seconds)), each.attempt > 1 && `, attempt ${each.attempt}`],
     each.progress && h("code", {dir: "auto"}, visible(each.progress)),
-    h(
-      "button",
-      {
-        class: "danger",
-        disabled: !canAct || each.state === "stopping",
-        "aria-label": `Stop: job ${each.id}`,
-        onclick: () => actOnOne(ACTIONS.running[0], each.queue.path, each.id),
-      },
-      "Stop",
-    ),
+    !each.celery && stopButton(each, canAct),
   ],
 });
 
