@@ -2,7 +2,9 @@
 
     python -m tests.celery.long_speed [--runs N] [--tasks N] [--concurrency N]
 
-Both store results, and use Celery's default settings with a prefork pool. The runs are short and
+It also compares today's worker, which publishes its figures, with a worker of 0.3.0.
+
+All store results, and use Celery's default settings with a prefork pool. The runs are short and
 alternate, because a machine's speed drifts. The worker is suspended while its backlog is published.
 """
 
@@ -11,6 +13,7 @@ import contextlib
 import os
 import signal
 import statistics
+import tempfile
 import time
 from typing import NamedTuple
 
@@ -18,6 +21,7 @@ from tests.celery import shop
 from tests.celery.project import LIMIT_S, Project, url_of
 from tests.celery.redisserver import redis_server
 from tests.support import timelimits
+from tests.upgrade import programs
 from tools.processes import HOST, LocalCluster
 
 ROUND_TRIPS = 150
@@ -70,8 +74,16 @@ def measure(project, worker, tasks):
     return Figures(published_per_s, drained_per_s, 1000 * statistics.median(times))
 
 
-def start_worker(project, concurrency):
-    worker = project.start_worker("--without-gossip", concurrency=concurrency)
+@contextlib.contextmanager
+def released_worker():
+    """Yield the variables with which a worker runs raftnet 0.3.0."""
+    with tempfile.TemporaryDirectory(prefix="raftnet-") as folder:
+        programs.unpack(programs.VERSION_0_3_0, folder, "tests")
+        yield {"PYTHONPATH": folder}
+
+
+def start_worker(project, concurrency, variables=None):
+    worker = project.start_worker("--without-gossip", concurrency=concurrency, variables=variables)
     project.app.set_current()
     shop.add.delay(1, 1).get(LIMIT_S)
     return worker
@@ -95,12 +107,16 @@ def main():
 
     ours = []
     theirs = []
-    with on_raftnet() as our_project, on_redis() as their_project:
+    released = []
+    with (on_raftnet() as our_project, on_redis() as their_project,
+          on_raftnet() as old_project, released_worker() as variables):
+        old_worker = start_worker(old_project, arguments.concurrency, variables)
         our_worker = start_worker(our_project, arguments.concurrency)
         their_worker = start_worker(their_project, arguments.concurrency)
         for _ in range(arguments.runs):
             ours.append(measure(our_project, our_worker, arguments.tasks))
             theirs.append(measure(their_project, their_worker, arguments.tasks))
+            released.append(measure(old_project, old_worker, arguments.tasks))
 
     ratios = {}
     for name in Figures._fields:
@@ -113,6 +129,9 @@ def main():
               f"({min(pairs):.2f} to {max(pairs):.2f})")
     timelimits.at_least("Celery drains a backlog, beside Redis", ratios["drained_per_s"], 0.9)
     timelimits.at_most("delay().get(), beside Redis", ratios["round_trip_ms"], 1.5)
+    shares = [our.drained_per_s / old.drained_per_s
+              for our, old in zip(ours, released, strict=True)]
+    timelimits.at_least("Celery drains a backlog, beside 0.3.0", statistics.median(shares), 0.95)
 
 
 if __name__ == "__main__":
