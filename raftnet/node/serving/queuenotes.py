@@ -11,6 +11,7 @@ from raftnet.machine.contents.message import Message
 from raftnet.machine.contents.queue import Queue
 from raftnet.machine.contents.settings import DEAD_LETTER_ENDING
 from raftnet.machine.machine import Machine
+from raftnet.wire.celeryqueues import is_celery_internal
 from raftnet.wire.queuenotes import NoteKind, QueueNote
 from raftnet.wire.statistics import NOT_KNOWN
 
@@ -100,7 +101,8 @@ class NoteFinder:
             self._check_dead_letter(name, letter, ready, machine)
         elif not (queue.leased or queue.waiters or is_paused
                   or self._now_ms - queue.used_ms <= NO_CONSUMER_MS
-                  or name.endswith(DEAD_LETTER_ENDING) or name in self._configured_dead):
+                  or name.endswith(DEAD_LETTER_ENDING) or name in self._configured_dead
+                  or is_celery_internal(name)):     # its owner has died, and its messages expire
             age_ms = oldest_ready_ms(queue, self._now_ms)
             if NO_CONSUMER_MS < age_ms != NOT_KNOWN and self._idle.count(name, age_ms):
                 self._idle.add(age_ms, QueueNote(name, b"", b"", NoteKind.NO_CONSUMER, ready,

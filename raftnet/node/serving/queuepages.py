@@ -6,7 +6,8 @@ waits for the machine. Queues may come and go meanwhile. In the end the chosen o
 anew: what is told of them is of one moment. Queues that vanished lately are told too: one that is
 emptied again and again would seldom be seen else, and its events never. So are queues that
 have only a schedule or a subscription, although the machine stores no Queue for them.
-The dashboard's pages (`fold_dead`) omit deleted queues, and break ties of `ready` by `_dullness`.
+Ties of `ready` are broken by `_dullness`, so that vanished queues do not displace living ones.
+The dashboard's pages (`fold_dead`) omit deleted queues, and most of Celery's own (`_hides`).
 The first page of an unfiltered scan also has the results of queuenotes.py and largestqueues.py.
 """
 
@@ -20,6 +21,7 @@ from raftnet.machine.machine import Machine
 from raftnet.machine.operations.deliverylimits import is_paused
 from raftnet.node.serving.largestqueues import LargestQueues
 from raftnet.node.serving.queuenotes import NoteFinder, oldest_ready_ms
+from raftnet.wire.celeryqueues import BACKLOG_MS, is_celery_internal, is_celery_replies
 from raftnet.wire.queuenotes import note_tables
 from raftnet.wire.statistics import (
     ALL_QUEUES,
@@ -38,6 +40,7 @@ from raftnet.wire.statistics import (
 QUEUES_A_STEP = 250         # some 0.4 ms
 _COUNTED = 6                # of QUEUE_COLUMNS the first: those that make sense as sums
 _ALL_COLUMNS = ("queues", *QUEUE_COLUMNS[:_COUNTED], *EVENT_COLUMNS, BEHIND, DEAD_READY, PAUSED)
+_NOTHING_HAPPENED = (0, 0, 0)       # the arguments of eventcounts.numbers in `counts_of`
 _EMPTY = Queue()            # never changed
 RECENT_MS = 15 * 60_000     # long, so that a queue keeps its row between bursts
 _Key = tuple[int, int, bytes]       # minus the number in the order's column, dullness, name
@@ -53,6 +56,15 @@ def counts_of(queue: Queue) -> tuple[int, ...]:
             queue.size_bytes + queue.away_bytes,
             ready + leased + delayed + behind - queue.held_before,
             leased - queue.leased_before, queue.done, behind)
+
+
+def _measure(name: bytes, queue: Queue) -> tuple[tuple[int, ...], list[int] | None]:
+    """Return a queue's `counts_of` and its events. Celery's reply queues report no events, so that
+    a health check leaves nothing in the totals."""
+    counts = counts_of(queue)
+    if is_celery_replies(name):
+        return (*counts[:_COUNTED], *_NOTHING_HAPPENED, counts[-1]), None
+    return counts, queue.events
 
 
 def dead_letters_of(name: bytes, queue: Queue, machine: Machine) -> int:
@@ -112,7 +124,7 @@ class QueuePage:
         self._column = QUEUE_COLUMNS.index(page.order) if page.order else None
         self._names: list[bytes] | None = None      # of all queues, when this began
         self._place = 0                             # of the next one to be looked at
-        self._breaks_ties = page.fold_dead and page.order == "ready"
+        self._breaks_ties = page.order == "ready"
         # The best so far, and some more that came since they were put in order. Those behind
         # `_worst` are not wanted.
         self._best: list[_Key] = []
@@ -178,11 +190,27 @@ class QueuePage:
         return queue
 
     def _dullness(self, name: bytes, queue: Queue, machine: Machine) -> int:
-        """Return a queue's rank among equal ones: dead letters come first, and then activity."""
+        """Return a queue's rank among equal ones, the lowest first."""
         if not self._breaks_ties:
             return 0
-        return 2 * (not dead_letters_of(name, queue, machine)) + (
-            not _is_active(queue, self._now_ms))
+        has_vanished = name in machine.executor.queues.gone
+        if self._page.fold_dead:
+            # A queue whose consumers keep up vanishes after each message, and must keep its place.
+            rank = 0 if _is_active(queue, self._now_ms) else 1 + has_vanished
+            return rank if dead_letters_of(name, queue, machine) else 3 + rank
+        if has_vanished:
+            return 2 if _is_active(queue, self._now_ms) else 3
+        return int(is_celery_internal(name))
+
+    def _hides(self, name: bytes, queue: Queue, machine: Machine) -> bool:
+        """Return whether one of Celery's own queues has no row."""
+        if self._page.fold_dead:
+            has_backlog = oldest_ready_ms(queue, self._now_ms) >= BACKLOG_MS
+            return not has_backlog and not dead_letters_of(name, queue, machine)
+        if name not in machine.executor.queues.gone:
+            return False
+        # A queue of commands or events also vanishes for a moment between two messages.
+        return is_celery_replies(name) or not _is_active(queue, self._now_ms)
 
     def _look_at(self, names: list[bytes], machine: Machine) -> None:
         queues, column, has_ready = machine.executor.queues, self._column, self._page.has_ready
@@ -191,9 +219,18 @@ class QueuePage:
             queue = queues.by_name.get(name) or self._absent(name, machine)
             if queue is None:
                 continue
-            counts = counts_of(queue)
+            counts, its_events = counts_of(queue), queue.events
             if has_ready and not counts[0]:
                 continue
+            is_hidden = False
+            if is_celery_internal(name):
+                counts, its_events = _measure(name, queue)
+                is_hidden = self._hides(name, queue, machine)
+            counted.append(counts)
+            events.append(its_events)
+            if is_hidden:
+                continue
+            self._count += 1
             if self._finder is not None:
                 self._finder.check(name, queue, counts[0], machine)
                 checked.append((name, queue))
@@ -201,8 +238,6 @@ class QueuePage:
                 self._dead_ready += counts[0]
             if queue.settings is not None:
                 self._paused += queue.settings.paused
-            counted.append(counts)
-            events.append(queue.events)
             number = 0 if column is None else counts[column] if column < _COUNTED else (
                 _rank(self._row(name, queue, machine)[column]))
             key = -number, 0, name
@@ -211,7 +246,6 @@ class QueuePage:
             if (self._worst is None or key < self._worst) and (
                     self._after is None or key > self._after):
                 self._best.append(key)
-        self._count += len(counted)
         self._add(counted, events)
         self._largest.add(checked)
         if len(self._best) > 2 * self._limit:
@@ -232,10 +266,10 @@ class QueuePage:
 
     def _row(self, name: bytes, queue: Queue, machine: Machine) -> tuple[int, ...]:
         """In the order of QUEUE_COLUMNS."""
-        counts = counts_of(queue)
+        counts, events = _measure(name, queue)
         return (*counts[:_COUNTED], dead_letters_of(name, queue, machine),
                 oldest_ready_ms(queue, self._now_ms),
-                *_happened(counts, queue.events or NO_EVENTS, machine), counts[-1],
+                *_happened(counts, events or NO_EVENTS, machine), counts[-1],
                 int(is_paused(queue)))
 
     def tables(self, machine: Machine) -> list[Table]:

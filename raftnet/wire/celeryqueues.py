@@ -1,0 +1,28 @@
+"""Recognizes the queues that Celery makes for itself, for remote control and events.
+
+Only the name tells them from an application's queues, because Celery's workers store nothing else
+about them. Each kind has a random part, which a name that a person has chosen lacks. Any
+`global_keyprefix` may come first.
+"""
+
+import re
+
+BACKLOG_MS = 2_000      # shorter than the 5 s after which an event expires
+
+_UUID = rb"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"
+_REPLIES = re.compile(_UUID + rb"\.reply\..+\.pidbox\Z")    # UUID.reply.celery.pidbox
+_COMMANDS = re.compile(rb"@.+\.pidbox\.[0-9a-f]{8}\Z")      # celery@HOST.celery.pidbox.5f0c9a1e
+_EVENTS = re.compile(rb"celeryev\." + _UUID + rb"\Z")       # celeryev.UUID
+_HINT = re.compile(rb"\.pidbox|celeryev\.")                 # faster, for scans of all queues
+
+
+def is_celery_internal(name: bytes) -> bool:
+    """Return whether a queue carries Celery's commands, replies or events."""
+    if not _HINT.search(name):
+        return False
+    return bool(_COMMANDS.search(name) or _REPLIES.search(name) or _EVENTS.search(name))
+
+
+def is_celery_replies(name: bytes) -> bool:
+    """Return whether a queue carries the replies to remote control. Each health check has one."""
+    return name.endswith(b".pidbox") and bool(_REPLIES.search(name))
