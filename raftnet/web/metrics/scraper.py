@@ -1,18 +1,22 @@
 """Answers a scrape: asks the observer, and formats all metrics.
 
 The fullest queues are labelled by name. The rest are summed under the empty name, which no queue
-has. An unreachable node has no samples, and does not fail the scrape. Work that is slow with many
-queues runs in a thread, off the event loop.
+has. Celery's reply queues are left out, because each health check would start new series. An
+unreachable node has no samples, and does not fail the scrape. Work that is slow with many queues
+runs in a thread, off the event loop.
 """
 
 import asyncio
 from collections.abc import Iterator, Mapping
 
+from raftnet.client.values.checks import to_bytes
 from raftnet.report.shardfindings import view_of
 from raftnet.web.metrics.format import head, label_of, lines, pairs
 from raftnet.web.metrics.rising import COUNTED, Rising
 from raftnet.web.metrics.table import METRICS, Scrape
 from raftnet.web.observer.observer import Observer
+from raftnet.web.observer.past import sums_without
+from raftnet.wire.celeryqueues import is_celery_replies
 from raftnet.wire.statistics import QueueStatistics, Statistics
 
 _LINES_A_PIECE = 2_000
@@ -49,6 +53,9 @@ class Scraper:
 
 def _rows(rising: Rising, leader: Statistics, named: Mapping[str, QueueStatistics],
           sums: Mapping[str, int | None]) -> list[tuple[str, QueueStatistics]]:
+    replies = {name: queue for name, queue in named.items() if is_celery_replies(to_bytes(name))}
+    named = {name: queue for name, queue in named.items() if name not in replies}
+    sums = sums_without(sums, replies.values())
     counters, rest_counters = rising.take(leader, named, sums)
     rows = [(pairs(queue=label_of(name.encode("utf-8", "surrogateescape"))),
              queue.of(name, queue.columns() | dict(zip(COUNTED, counters[name], strict=True))))

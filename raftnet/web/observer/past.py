@@ -1,5 +1,6 @@
 """What was so a moment ago: to know what moves, and how fast."""
 
+from collections.abc import Collection, Mapping
 from typing import Generic, TypeVar
 
 from raftnet.wire.statistics import EVENT_COLUMNS, QueueStatistics, Statistics
@@ -30,6 +31,18 @@ class Past(Generic[_Value]):
             self._kept = [*self._kept[-1:], (at, value)]
 
 
+def sums_without(sums: Mapping[str, int | None],
+                 queues: Collection[QueueStatistics]) -> dict[str, int | None]:
+    """Return the sums of all queues but these."""
+    found = dict(sums)
+    for queue in queues:
+        for column, number in (queue.columns() | {"queues": 1}).items():
+            total = found.get(column)
+            if total and number:
+                found[column] = max(0, total - number)
+    return found
+
+
 class Counted:
     """The counters of one answer, and rates since an earlier one."""
 
@@ -53,6 +66,18 @@ class Counted:
     def all_rates(self) -> Rates:
         """The same of all queues."""
         return self._differences(self.sums, None if self._earlier is None else self._earlier.sums)
+
+    def rates_without(self, queues: Collection[QueueStatistics]) -> Rates:
+        """The same of all queues but these."""
+        earlier = self._earlier
+        if earlier is None:
+            return dict.fromkeys(RATED)
+        if len(earlier.queues) < (earlier.sums.get("queues") or 0):
+            # A queue that it has not listed need not be new, so the rates of that one are unknown.
+            queues = [queue for queue in queues if queue.name in earlier.queues]
+        before = [earlier.queues[queue.name] for queue in queues if queue.name in earlier.queues]
+        return self._differences(sums_without(self.sums, queues),
+                                 sums_without(earlier.sums, before))
 
     def _differences(self, now: dict[str, int | None],
                      before: dict[str, int | None] | None) -> Rates:

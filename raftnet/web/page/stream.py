@@ -15,15 +15,18 @@ from collections.abc import AsyncGenerator
 from typing import Self
 
 from raftnet.client.calls.steps import OwnPart
+from raftnet.client.values.checks import to_bytes
 from raftnet.report.jsonforms import Object
 from raftnet.web.http.messages import Problem
 from raftnet.web.observer.clusterreport import ClusterReport
 from raftnet.web.observer.observer import Observer
+from raftnet.web.observer.past import sums_without
 from raftnet.web.page.events import Events
 from raftnet.web.page.moment import moment_object, shard_of
 from raftnet.web.page.othershards import OtherShards, with_other_shards
 from raftnet.web.page.rings import ALL, STEPS, Point, Rings
-from raftnet.wire.statistics import DEAD_READY
+from raftnet.wire.celeryqueues import BACKLOG_MS, is_celery_internal, is_celery_replies
+from raftnet.wire.statistics import DEAD_READY, QueueStatistics
 
 PAUSE_S = 1.0               # between two moments
 _HASTE_S = 0.2              # between two moments during an election
@@ -125,11 +128,14 @@ class Stream:
         counted = report.queues
         if counted is None or counted.all_rates["enqueued"] is None:
             return
-        whole = _point(counted.sums, counted.all_rates)
+        hidden = {name: queue for name, queue in counted.queues.items() if _has_no_plot(queue)}
+        whole = _point(sums_without(counted.sums, hidden.values()),
+                       counted.rates_without(hidden.values()))
         points = [(ALL, whole._replace(ready=whole.ready - (counted.sums.get(DEAD_READY) or 0)))]
         points += [(name.encode("utf-8", "surrogateescape"), point)
                    for name, queue in counted.queues.items()
-                   if any(point := _point(queue._asdict(), counted.rates(queue)))]
+                   if name not in hidden
+                   and any(point := _point(queue._asdict(), counted.rates(queue)))]
         self.rings.add(points, report.moment.time)
 
     async def newest(self) -> ClusterReport:
@@ -204,6 +210,14 @@ def _open_rings(path: str | None) -> Rings:
         reason = error.strerror or str(error)
     _LOG.warning("plots are kept in memory only and will be lost on restart: %s: %s", path, reason)
     return Rings()
+
+
+def _has_no_plot(queue: QueueStatistics) -> bool:
+    """Return whether this is one of Celery's own queues, and has no backlog. A reply queue never
+    has a plot, because health checks would take all places in the file."""
+    name = to_bytes(queue.name)
+    has_backlog = (queue.oldest_ready_ms or 0) >= BACKLOG_MS
+    return is_celery_replies(name) or (is_celery_internal(name) and not has_backlog)
 
 
 def _point(numbers: Object, rates: dict[str, float | None]) -> Point:
