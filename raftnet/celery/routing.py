@@ -17,6 +17,7 @@ from raftnet.celery.bindings import Binding, Bindings
 from raftnet.celery.cluster import TTL_S_MAX, Cluster
 from raftnet.celery.publishing import Destination
 from raftnet.client import RaftnetError
+from raftnet.wire.celeryqueues import is_celery_replies
 
 _DEFAULT_MESSAGE_TTL_S = 24 * 3600.0        # in a temporary queue
 
@@ -41,6 +42,9 @@ class Router:
         ttl_s = _DEFAULT_MESSAGE_TTL_S
         if arguments.get("x-message-ttl"):
             ttl_s = min(arguments["x-message-ttl"] / 1000, TTL_S_MAX)
+        if arguments.get("x-expires") and is_celery_replies(queue.encode()):
+            # The caller takes a reply at once, so only a caller that has gone leaves one unread.
+            ttl_s = min(arguments["x-expires"] / 1000, ttl_s)
         self._message_ttls_s[queue] = ttl_s
 
     def bind(self, queue: str, exchange: str, exchange_type: str, routing_key: str) -> None:
