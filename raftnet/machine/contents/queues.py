@@ -13,6 +13,7 @@ from raftnet.machine.containers.deadlines import DueQueues
 from raftnet.machine.containers.sortedset import SortedSet
 from raftnet.machine.contents import eventcounts
 from raftnet.machine.contents.queue import Queue
+from raftnet.wire.celeryqueues import is_celery_replies
 
 GONE_MAX = 1_000            # that vanished and still have their event counts
 _CHANGED_MAX = 1_000        # names whose place in the order is not settled yet
@@ -155,6 +156,9 @@ class Queues:
                 names.add(name)
             else:
                 names.discard(name)
+                if is_celery_replies(name):     # or health checks would drive the others out
+                    self.gone.pop(name, None)
+                    self.deleted.discard(name)
         self._changed.clear()
         if len(self.gone) > GONE_MAX:
             for name in list(islice(self.gone, len(self.gone) - GONE_MAX)):

@@ -4,6 +4,7 @@ import uuid
 from types import SimpleNamespace
 from unittest import mock
 
+from raftnet.machine.contents.queues import GONE_MAX
 from raftnet.node.serving.queuenotes import NO_CONSUMER_MS
 from raftnet.node.serving.queuepages import RECENT_MS, QueuePage
 from raftnet.web.metrics.rising import Rising
@@ -109,7 +110,7 @@ class StatisticsTest(CeleryCase):
     def test_pings_change_neither_rows_nor_totals(self):
         self.use("drained")
         before = told(self.machine).tables
-        self.ping(20)
+        self.ping(3 * GONE_MAX)
         self.assertEqual(told(self.machine).tables, before)
 
     def test_a_stopped_workers_queues_lose_their_rows_but_no_total_falls(self):
