@@ -280,6 +280,9 @@ class Views(FiguresCase, BrowserShopCase):
         said = launch.mqclient(self.servers, "why").stdout
         self.assertRegex(said, r"(?s)task\s+charge.*10\s+of\s+10.*logs\s+of\s+the\s+Celery")
         self.assertNotRegex(said, "cancel|retrying")
+        self.project.start("events", "--dump")      # a consumer that runs no tasks
+        self.until(lambda: any("celeryev" in row["queue"] and row["waiting"]
+                               for row in self.json("stats")["queues"]))
         self.assertEqual(self.cli("tasks").stderr, "")      # nothing is missing
         running = {row["task_id"]: row["arguments"] for row in self.json("tasks", "--running")}
         self.assertEqual(running, {early.id: None, late.id: "'late', 'gate'"})
@@ -318,6 +321,7 @@ class Views(FiguresCase, BrowserShopCase):
         self.check_without_stop("celery-queue")
         page.click("text=Workers")
         self.shows(".consumers", rf"Busy[^]*note\s+{early.id}")
+        self.assertNotIn("pidbox", page.text)
         self.check_without_stop("celery-workers")
         self.assertEqual(page.errors, [])
 

@@ -14,6 +14,7 @@ from raftnet.machine.contents.queue import Queue
 from raftnet.machine.contents.walk import message_of
 from raftnet.machine.machine import Machine
 from raftnet.wire import surveys
+from raftnet.wire.celeryqueues import is_celery_internal
 from raftnet.wire.reservedkeys import POOL_FIGURES
 from raftnet.wire.statistics import Table
 from raftnet.wire.surveys import POOL_FOLDER, POOL_KEPT_MS, ROWS_MAX
@@ -67,7 +68,9 @@ def _queues_with_pools(kv: KeyValue) -> Generator[None, None, list[bytes]]:
 def _consumers(machine: Machine, wanted: bytes, prefix: bytes) -> Scan:
     executor, found = machine.executor, set[bytes]()
     for name in [wanted] if wanted else list(executor.queues.by_name):
-        if name.startswith(prefix) and (queue := executor.queues.by_name.get(name)) is not None:
+        queue = executor.queues.by_name.get(name)
+        # Flower and health checks wait in Celery's own queues, and have no figures to publish.
+        if queue is not None and name.startswith(prefix) and not is_celery_internal(name):
             if queue.leased:
                 found.update(each.consumer
                              for each in islice(queue.leases(executor.leases), _SLICE))

@@ -37,6 +37,7 @@ from raftnet.web.page.previews import body_previews
 from raftnet.web.page.queues import link_to, name_of, path_of
 from raftnet.web.page.routing import page_route, stream_of
 from raftnet.web.page.stream import Stream
+from raftnet.wire.celeryqueues import is_celery_internal
 from raftnet.wire.listings import Listed
 
 QUEUES_MAX = 100            # read by a survey: so many with leases, and so many with waits
@@ -122,7 +123,8 @@ class Survey:
     async def _read(self, stream: Stream, client: AsyncClient, leader: str) -> None:
         pages = await asyncio.gather(*(stream.observer.queues(QUEUES_MAX, order, part=self._part)
                                        for order in self.left_out))
-        counted = {name_of(queue): queue for page in pages for queue in page["queues"]}
+        counted = {name_of(queue): queue for page in pages for queue in page["queues"]
+                   if not is_celery_internal(name_of(queue))}
         rates = {name: queue["rates"]["delivered"] or 0 for name, queue in counted.items()}
         known = {name for queues in self.consumers.values() for name in queues}
         # The counts are up to a second old, so both kinds of request go to every active queue.
