@@ -2,6 +2,10 @@
 
 A thread sends these requests, so that Celery's event loop never waits for them, and a long task
 does not stop them. Each queue has its own thread, so that a shard that is down delays no other.
+
+An outage can end the lease of a task that this worker still has. The message then returns to its
+queue, and must not run here a second time. If this worker leases it again, the new lease replaces
+the old one. If Celery acknowledges it first, it is removed from the queue by its id.
 """
 
 import enum
@@ -11,10 +15,11 @@ from collections.abc import Callable
 
 from raftnet.celery import failures
 from raftnet.celery.cluster import Cluster
-from raftnet.client import LeasedMessage, Outcome, RaftnetError
+from raftnet.client import LeasedMessage, Outcome, RaftnetError, RefusedError
 from raftnet.client.calls.retrying import may_heal
 from raftnet.client.core.process import halt_if_forked, this_process
 from raftnet.client.core.renewals import retry_pause_s
+from raftnet.client.values.statuses import is_too_old
 
 _RENEWALS_PER_LEASE = 3
 _RECEIPTS_PER_REQUEST = 1000
@@ -42,6 +47,7 @@ class LeaseKeeper:
         self._changed = threading.Condition()
         self._held: dict[int, LeasedMessage] = {}       # by message id
         self._unsent: dict[Ending, list[LeasedMessage]] = {}
+        self._acknowledged: set[int] = set()    # by Celery, but perhaps still in the queue
         self._thread: threading.Thread | None = None    # ends when it has nothing left to do
         self._is_closed = False
         self._process = this_process()
@@ -56,10 +62,13 @@ class LeaseKeeper:
                 self._thread.start()
 
     def adopt(self, message: LeasedMessage) -> bool:
-        """If this message is already held, continue with its new lease, and return True.
-
-        After an outage, a worker can get a message whose task it is still running."""
+        """If Celery has got this message before, and has not given it back, take over its new lease
+        and return True."""
         with self._changed:
+            if message.id in self._acknowledged:
+                self.hold(message)
+                self.end(message.id, Ending.ACK)
+                return True
             if message.id not in self._held:
                 return False
             self._held[message.id] = message
@@ -74,9 +83,12 @@ class LeaseKeeper:
         """Have a message settled at once. Does nothing if the message is not held."""
         with self._changed:
             message = self._held.pop(message_id, None)
-            if message is not None:
-                self._unsent.setdefault(ending, []).append(message)
-                self._changed.notify()
+            if message is None:
+                return
+            if ending is Ending.ACK:
+                self._acknowledged.add(message_id)
+            self._unsent.setdefault(ending, []).append(message)
+            self._changed.notify()
 
     def close(self) -> None:
         """Release all held messages. From now on, a request that times out is not retried."""
@@ -143,25 +155,51 @@ class LeaseKeeper:
         """Send one request for each kind of ending. Messages stay unsent until it is answered."""
         for ending, unsent in list(self._unsent.items()):
             messages = unsent[:_RECEIPTS_PER_REQUEST]
-            outcomes = self._send(ending, messages)
+            self._send(ending, messages)
             with self._changed:
                 del unsent[:len(messages)]
                 if not unsent:
                     del self._unsent[ending]
-            if ending is Ending.ACK and Outcome.STALE in outcomes:
-                failures.warn("acknowledge a task", "its lease has ended, so it may run again")
-            if ending is Ending.REQUEUE and Outcome.DEAD_LETTERED in outcomes:
-                failures.warn("requeue a task", "it has reached its queue's delivery limit, and is "
-                                                "now a dead letter; `raftnet redrive` retries it")
 
-    def _send(self, ending: Ending, messages: list[LeasedMessage]) -> list[Outcome]:
+    def _send(self, ending: Ending, messages: list[LeasedMessage]) -> None:
         if ending is Ending.ACK:
-            return self._client.ack(messages)
-        if ending is Ending.REQUEUE:
-            return self._client.nack(messages, reason="requeued by Celery")
-        if ending is Ending.REJECT:
-            return self._client.reject(messages, reason="rejected by Celery")
-        return self._client.release(messages)
+            self._acknowledge(messages)
+        elif ending is Ending.REQUEUE:
+            self._requeue(messages)
+        elif ending is Ending.REJECT:
+            self._client.reject(messages, reason="rejected by Celery")
+        else:
+            self._client.release(messages)
+
+    def _acknowledge(self, messages: list[LeasedMessage]) -> None:
+        outcomes = self._client.ack(messages)
+        with self._changed:
+            for message, outcome in zip(messages, outcomes, strict=True):
+                if outcome != Outcome.STALE:
+                    self._acknowledged.discard(message.id)
+            stale_ids = {message.id for message in messages} & self._acknowledged
+        if stale_ids and not self._remove(messages[0].queue, stale_ids):
+            failures.warn("acknowledge a task", "its lease has ended, so it may run again")
+
+    def _remove(self, queue: str, message_ids: set[int]) -> bool:
+        """Remove messages whose leases have ended. Returns whether all were still waiting."""
+        try:
+            outcomes = self._client.queue(queue).cancel(message_ids)
+        except RefusedError as error:
+            if not is_too_old(error):
+                raise
+            return False
+        with self._changed:
+            for message_id, outcome in outcomes.items():
+                if outcome != "leased":     # perhaps to this worker, whose `adopt` must know it
+                    self._acknowledged.discard(message_id)
+        return not outcomes.failed
+
+    def _requeue(self, messages: list[LeasedMessage]) -> None:
+        outcomes = self._client.nack(messages, reason="requeued by Celery")
+        if Outcome.DEAD_LETTERED in outcomes:
+            failures.warn("requeue a task", "it has reached its queue's delivery limit, and is now "
+                                            "a dead letter; `raftnet redrive` retries it")
 
     def _renew(self) -> None:
         with self._changed:
