@@ -185,7 +185,7 @@ class Channel(virtual.Channel):
             return None
         message.leased = leased     # for the figures
         if no_ack:
-            self._settle(tag, Ending.ACK)
+            self._settle(tag, Ending.AUTO_ACK)
         return message
 
     # --- settling

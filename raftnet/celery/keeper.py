@@ -31,6 +31,7 @@ class Ending(enum.Enum):
     """How a lease ends."""
 
     ACK = enum.auto()
+    AUTO_ACK = enum.auto()      # of a command, reply or event, whose queue may be deleted first
     REQUEUE = enum.auto()       # counts as an attempt
     REJECT = enum.auto()        # makes a dead letter
     RELEASE = enum.auto()       # does not count as an attempt
@@ -164,6 +165,8 @@ class LeaseKeeper:
     def _send(self, ending: Ending, messages: list[LeasedMessage]) -> None:
         if ending is Ending.ACK:
             self._acknowledge(messages)
+        elif ending is Ending.AUTO_ACK:
+            self._client.ack(messages)
         elif ending is Ending.REQUEUE:
             self._requeue(messages)
         elif ending is Ending.REJECT:
