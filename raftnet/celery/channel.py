@@ -10,7 +10,7 @@ from kombu.exceptions import OperationalError
 from kombu.transport import virtual
 from kombu.transport.base import to_rabbitmq_queue_arguments
 
-from raftnet.celery import envelope, failures, notices, publishing, revocations
+from raftnet.celery import envelope, failures, notices, publishing, revocations, workerprocess
 from raftnet.celery.cluster import Cluster
 from raftnet.celery.consumer import Consumer
 from raftnet.celery.envelope import Envelope
@@ -199,7 +199,7 @@ class Channel(virtual.Channel):
 
     def basic_reject(self, delivery_tag: str, requeue: bool = False) -> None:
         if requeue:
-            self._settle(delivery_tag, Ending.REQUEUE)
+            self._settle(delivery_tag, _requeue_ending())
         else:
             self._settle(delivery_tag, Ending.REJECT)
 
@@ -229,3 +229,15 @@ class Channel(virtual.Channel):
             for keeper in keepers:
                 keeper.join()
         super().close()
+
+
+def _requeue_ending() -> Ending:
+    """Return how to requeue a message.
+
+    A running worker would get the task again at once, and use up its attempts within a second. A
+    worker that is stopping hands its tasks over to the others. Other programs, such as the reader
+    of an `rpc://` result, expect to find the message in its queue."""
+    is_running_worker = workerprocess.is_main_process() and workerprocess.must_outlast_outages()
+    if is_running_worker:
+        return Ending.BACK_OFF
+    return Ending.REQUEUE

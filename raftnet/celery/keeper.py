@@ -33,6 +33,7 @@ class Ending(enum.Enum):
     ACK = enum.auto()
     AUTO_ACK = enum.auto()      # of a command, reply or event, whose queue may be deleted first
     REQUEUE = enum.auto()       # counts as an attempt
+    BACK_OFF = enum.auto()      # like REQUEUE, but the message waits for its queue's backoff
     REJECT = enum.auto()        # makes a dead letter
     RELEASE = enum.auto()       # does not count as an attempt
 
@@ -168,7 +169,9 @@ class LeaseKeeper:
         elif ending is Ending.AUTO_ACK:
             self._client.ack(messages)
         elif ending is Ending.REQUEUE:
-            self._requeue(messages)
+            self._requeue(messages, delay_s=0.0)
+        elif ending is Ending.BACK_OFF:
+            self._requeue(messages, delay_s=None)
         elif ending is Ending.REJECT:
             self._client.reject(messages, reason="rejected by Celery")
         else:
@@ -198,8 +201,8 @@ class LeaseKeeper:
                     self._acknowledged.discard(message_id)
         return not outcomes.failed
 
-    def _requeue(self, messages: list[LeasedMessage]) -> None:
-        outcomes = self._client.nack(messages, reason="requeued by Celery")
+    def _requeue(self, messages: list[LeasedMessage], delay_s: float | None) -> None:
+        outcomes = self._client.nack(messages, delay_s, reason="requeued by Celery")
         if Outcome.DEAD_LETTERED in outcomes:
             failures.warn("requeue a task", "it has reached its queue's delivery limit, and is now "
                                             "a dead letter; `raftnet redrive` retries it")
