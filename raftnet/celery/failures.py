@@ -8,7 +8,7 @@ from typing import TypeVar
 
 from kombu.exceptions import OperationalError
 
-from raftnet.celery import workerprocess
+from raftnet.celery import softlimit, workerprocess
 from raftnet.client import ErrorCode, NoAnswerError, RaftnetError, RefusedError
 from raftnet.client.calls.retrying import may_heal
 
@@ -50,7 +50,7 @@ def send(activity: str, request: Callable[[], Result], wait_for_room: bool = Fal
 
     With `wait_for_room`, a worker also repeats it while the cluster is full. That is for the
     outcome of a task, which Celery would acknowledge even after an error."""
-    with explained(activity):
+    with softlimit.postponed(), explained(activity):
         while True:
             try:
                 return request()

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from raftnet.celery import envelope
+from raftnet.celery import envelope, softlimit
 from raftnet.celery.cluster import Cluster
 from raftnet.celery.envelope import Envelope
 from raftnet.client import Queue, RaftnetError
@@ -54,7 +54,8 @@ def holding_back(name: str) -> Iterator[None]:
         yield
     finally:
         _current_hold.reset(token)
-        with contextlib.suppress(RaftnetError):     # then the delays end by themselves
+        # After an error, the delays end by themselves.
+        with softlimit.postponed(), contextlib.suppress(RaftnetError):
             for message in hold.messages:
                 message.queue.promote(message.id)
 
