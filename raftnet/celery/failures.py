@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable, Iterator
 from typing import TypeVar
 
+import celery
 from kombu.exceptions import OperationalError
 
 from raftnet.celery import softlimit, workerprocess
@@ -18,9 +19,10 @@ RETRY_PAUSE_S = 0.5
 _WARNING_INTERVAL_S = 10.0
 _ADVICE = {
     ErrorCode.FORBIDDEN: "if the token has a prefix, set the transport option global_keyprefix",
-    ErrorCode.TOO_LARGE: "pass an id instead of large data, or set task_compression and "
-                         "result_compression",
+    ErrorCode.TOO_LARGE: "pass an id instead of large data",
 }
+if celery.version_info >= (5, 7):       # older versions ignore this setting
+    _ADVICE[ErrorCode.TOO_LARGE] += ", or set result_compression if this is a result"
 
 log = logging.getLogger("raftnet")
 _warned_at: dict[str, float] = {}       # by the activity that failed
