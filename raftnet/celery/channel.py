@@ -184,6 +184,8 @@ class Channel(virtual.Channel):
             self._settle(tag, Ending.REJECT)
             return None
         message.leased = leased     # for the figures
+        # kombu has decompressed the payload. A retry or a copy must not claim to be compressed.
+        message.headers.pop("compression", None)
         if no_ack:
             self._settle(tag, Ending.AUTO_ACK)
         return message

@@ -19,6 +19,7 @@ from raftnet.report.celerycalls import celery_call
 from tests.celery import shop
 from tests.celery.project import LIMIT_S, Project, secured_cluster, wait_until_empty
 from tests.celery.shop import add, collect, echo, fail, note
+from tests.celery.troubles import noise
 from tools.processes import wait_until
 
 PREFIX = "shop/"
@@ -159,7 +160,7 @@ class Canvas(ShopCase):
         self.assertEqual(project.wait_for_notes(1), ["errback"])
 
     def test_values_that_are_too_large_together_fail_the_body(self):
-        result = chord([shop.large.s(MEBIBYTE // 2)] * 2, echo.s()).delay()
+        result = chord([echo.s(noise(MEBIBYTE // 2, seed)) for seed in range(2)], echo.s()).delay()
         with self.assertRaisesRegex(exceptions.ChordError, "cannot publish"):
             result.get(LIMIT_S)
 
@@ -220,7 +221,7 @@ class Delivery(ShopCase):
 
     def test_an_oversized_message_is_refused_with_advice(self):
         with self.assertRaisesRegex(OperationalError, "1048576.*pass an id"):
-            echo.delay("x" * MEBIBYTE)
+            echo.delay(noise(MEBIBYTE))
         echo.apply_async(("x" * MEBIBYTE,), compression="zlib", ignore_result=True)
 
 
