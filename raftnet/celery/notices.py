@@ -1,8 +1,7 @@
 """A *notice* is an event, command or reply that a worker's event loop publishes.
 
 That loop also enforces time limits and handles signals. So a notice is dropped if the cluster is
-full or unavailable, and only the first notice in an outage waits for a timeout. A notice that is
-too large is dropped too, because an error would stop the worker.
+full or unavailable, and only the first notice in an outage waits for a timeout.
 """
 
 import threading
@@ -11,7 +10,7 @@ from collections.abc import Callable
 from raftnet.celery import failures, workerprocess
 from raftnet.celery.cluster import Cluster
 from raftnet.celery.envelope import Envelope
-from raftnet.client import Client, ErrorCode, NoAnswerError, RaftnetError, RefusedError
+from raftnet.client import Client, NoAnswerError, RaftnetError
 from raftnet.client.calls.retrying import may_heal
 
 _TRANSIENT = 1      # the delivery mode of notices
@@ -37,9 +36,6 @@ def send_or_drop(cluster: Cluster, publish: Callable[[], None]) -> None:
         try:
             publish()
         except RaftnetError as error:
-            if isinstance(error, RefusedError) and error.code == ErrorCode.TOO_LARGE:
-                failures.warn("send an event, command or reply", f"{error}; dropped")
-                return
             if not may_heal(error):
                 raise
             failures.warn(_ACTIVITY, f"{error}; dropping them")

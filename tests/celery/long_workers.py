@@ -14,6 +14,7 @@ from celery.app.task import Context
 from kombu import Exchange, Queue
 from kombu.exceptions import OperationalError
 
+from raftnet.celery import failures
 from raftnet.celery.keeper import LeaseKeeper
 from raftnet.client import Client, NoAnswerError
 from raftnet.client import Queue as RaftnetQueue
@@ -38,6 +39,7 @@ class OwnPrefixCase(unittest.TestCase):
         self.project = self.enterContext(
             Project(url_of(cluster), broker_transport_options=options, **settings))
         self.app = self.project.app
+        self.enterContext(mock.patch.dict(failures._warned_at, clear=True))
         self.queue = client.queue(self.prefix + "celery")
 
     def wait_for_counts(self, queue, **counts):
@@ -227,12 +229,77 @@ class Connections(OwnPrefixCase):
         with self.app.connection() as connection:
             queue = connection.SimpleQueue("celery")
             message = queue.get(timeout=LIMIT_S)
-            _, (lease,) = self.queue.leases()
-            client.nack(f"{lease.id}:{lease.delivery}")     # as if the lease had ended
+            self.end_leases()
             add.delay(3, 4)
             self.assertEqual(queue.get(timeout=LIMIT_S).payload[0], [3, 4])
             message.ack()
         self.assertEqual(self.queue.describe().ready, 1)
+
+    def end_leases(self):
+        _, leases = self.queue.leases()
+        client.nack([f"{lease.id}:{lease.delivery}" for lease in leases])
+
+    def test_a_late_acknowledgement_removes_a_message_that_has_returned(self):
+        self.begin()
+        add.delay(1, 2)
+        with self.assertNoLogs("raftnet"), self.app.connection() as connection:
+            message = connection.SimpleQueue("celery").get_nowait()
+            self.end_leases()
+            message.ack()
+        self.assertEqual(self.queue.describe().held_bytes, 0)
+
+    def test_a_message_that_another_worker_had_is_not_delivered_after_its_acknowledgement(self):
+        self.begin()
+        add.delay(1, 2)
+        with self.app.connection() as connection:
+            queue = connection.SimpleQueue("celery")
+            queue.consumer.qos(prefetch_count=1)
+            message = queue.get(timeout=LIMIT_S)
+            self.wait_for_counts(self.queue, waiting=0)
+            self.end_leases()
+            (elsewhere,) = self.queue.lease(LIMIT_S)
+            with self.assertLogs("raftnet") as logs:
+                message.ack()
+                wait_until(lambda: logs.output, LIMIT_S, "the acknowledgement is refused")
+            self.assertIn("may run again", logs.output[0])
+            client.release(elsewhere)
+            add.delay(3, 4)
+            second = queue.get(timeout=LIMIT_S)
+            self.assertEqual(second.payload[0], [3, 4])
+            second.ack()
+            wait_until_empty(self.queue)
+
+    def test_a_reply_whose_queue_is_deleted_causes_no_warning(self):
+        self.begin()
+        ack = Client.ack
+
+        def ack_after_the_deletion(*arguments):
+            self.queue.purge(leased=True)
+            return ack(*arguments)
+
+        with (mock.patch.object(Client, "ack", ack_after_the_deletion),
+              self.assertNoLogs("raftnet"), self.app.connection() as connection):
+            queue = connection.SimpleQueue("celery", no_ack=True)
+            queue.put("pong")
+            self.assertEqual(queue.get(timeout=LIMIT_S).payload, "pong")
+
+    def test_outside_a_worker_a_requeued_message_is_ready_at_once(self):
+        self.begin()
+        self.queue.configure(backoff="1h", backoff_max="1h")
+        add.delay(1, 2)
+        with self.app.connection() as connection:
+            connection.SimpleQueue("celery").get_nowait().requeue()
+        self.assertEqual(self.queue.describe().ready, 1)
+
+    def test_a_copy_of_a_compressed_message_is_readable(self):
+        self.begin()
+        text = "x" * (1 << 20)
+        with self.app.connection() as connection:
+            queue = connection.SimpleQueue("celery")
+            queue.put(text)
+            original = queue.get_nowait()
+            queue.put(original.payload[:3], headers=original.headers)
+            self.assertEqual([original.payload, queue.get_nowait().payload], [text, "xxx"])
 
     def test_a_cancel_returns_undelivered_messages_at_once(self):
         self.begin()
