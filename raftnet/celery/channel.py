@@ -10,7 +10,14 @@ from kombu.exceptions import OperationalError
 from kombu.transport import virtual
 from kombu.transport.base import to_rabbitmq_queue_arguments
 
-from raftnet.celery import envelope, failures, notices, publishing, revocations, workerprocess
+from raftnet.celery import (
+    envelope,
+    failures,
+    notices,
+    publishing,
+    revocations,
+    workerprocess,
+)
 from raftnet.celery.cluster import Cluster
 from raftnet.celery.consumer import Consumer
 from raftnet.celery.envelope import Envelope
@@ -18,7 +25,7 @@ from raftnet.celery.inbox import Inbox
 from raftnet.celery.keeper import Ending, LeaseKeeper
 from raftnet.celery.prefetch import Prefetch
 from raftnet.celery.routing import Router
-from raftnet.client import LeasedMessage
+from raftnet.client import ErrorCode, LeasedMessage, RefusedError
 from raftnet.client.core.process import this_process
 
 
@@ -105,7 +112,13 @@ class Channel(virtual.Channel):
 
         def publish(dedup: str | None = None) -> None:
             revocations.remember(self._cluster, revoked_ids)
-            self._route(message, exchange, routing_key, dedup)
+            try:
+                self._route(message, exchange, routing_key, dedup)
+            except RefusedError as error:
+                is_too_large = error.code == ErrorCode.TOO_LARGE
+                if not is_too_large or not notices.is_workers_own(message, exchange):
+                    raise
+                failures.warn("send an event, command or reply", f"{error}; dropped")
 
         if notices.is_notice(message):
             notices.send_or_drop(self._cluster, publish)

@@ -24,6 +24,13 @@ def is_notice(message: Envelope) -> bool:
     return is_transient and "task" not in message["headers"] and workerprocess.is_main_process()
 
 
+def is_workers_own(message: Envelope, exchange: str) -> bool:
+    """Return whether a worker publishes this message by itself, and would stop at an error.
+
+    Besides notices, that is the command with which a new worker asks for revoked tasks."""
+    return is_notice(message) or (exchange.endswith(".pidbox") and workerprocess.is_main_process())
+
+
 def is_unavailable(cluster: Cluster) -> bool:
     """Return whether a notice has timed out, and the cluster has not answered since."""
     return cluster.client in _unavailable

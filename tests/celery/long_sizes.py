@@ -24,6 +24,7 @@ from tools.processes import ROOT, LocalCluster, wait_until
 
 MEBIBYTE = 1 << 20
 LARGE = "x" * 2 * MEBIBYTE
+DROPPED = "cannot send an event, command or reply"
 
 
 def setUpModule():
@@ -44,6 +45,13 @@ class SizeCase(unittest.TestCase):
     def start_worker(self, name, *options, **keywords):
         return self.project.start_worker("--hostname", f"{name}@shop", *options, concurrency=1,
                                          module=troubles.__name__, **keywords)
+
+    def start_and_run_a_task(self, name, *options, queue="celery", mingle=False):
+        self.project.forget_notes()
+        worker = self.start_worker(name, "--pool", "solo", *options, queues=queue, mingle=mingle)
+        note.apply_async(("started",), queue=queue)
+        self.project.wait_for_notes(1)
+        return worker
 
     def inspect(self, name):
         return self.app.control.inspect([f"{name}@shop"], timeout=LIMIT_S)
@@ -102,31 +110,27 @@ class Workers(SizeCase):
 
         def has_dropped_a_reply():
             self.app.control.inspect(timeout=0.2).reserved()
-            return "cannot send an event, command or reply" in self.project.log()
+            return DROPPED in self.project.log()
 
         wait_until(has_dropped_a_reply, LIMIT_S, "a reply is too large")
         self.assertTrue(self.inspect("one").ping())
         self.assertNotIn("Traceback", self.project.log())
 
-    def test_a_new_worker_gets_many_revocations_from_one_with_a_state_file(self):
+    def test_a_worker_starts_with_many_revocations_and_passes_on_those_that_fit(self):
         self.begin(result_backend=None)
         chance = random.Random(1)
-        revoked = [str(uuid.UUID(int=chance.getrandbits(128))) for _ in range(25_000)]
-        options = ("--pool", "solo", "--statedb", "state")
-        first = self.start_worker("one", *options)
-        note.delay("started")
-        self.project.wait_for_notes(1)
-        self.app.control.revoke(revoked, destination=["one@shop"], reply=True, timeout=LIMIT_S)
-        first.terminate()
-        self.assertEqual(first.wait(LIMIT_S), 0)
+        task_ids = [str(uuid.UUID(int=chance.getrandbits(128))) for _ in range(42_000)]
+        self.start_and_run_a_task("two", queue="other")
+        worker = self.start_and_run_a_task("one", "--statedb", "state")
 
-        self.start_worker("two", "--pool", "solo", queues="other")
-        note.apply_async(("started",), queue="other")
-        self.project.wait_for_notes(2)
-        self.start_worker("one", *options, mingle=True)
-        note.delay("restarted")
-        self.project.wait_for_notes(3)
-        self.assertCountEqual(self.inspect("two").revoked()["two@shop"], revoked)
+        # The first half fits only if it is compressed, and both together do not fit at all.
+        for half in (task_ids[:21_000], task_ids[21_000:]):
+            self.app.control.revoke(half, destination=["one@shop"], reply=True, timeout=LIMIT_S)
+            worker.terminate()
+            self.assertEqual(worker.wait(LIMIT_S), 0)
+            worker = self.start_and_run_a_task("one", "--statedb", "state", mingle=True)
+            self.assertCountEqual(self.inspect("two").revoked()["two@shop"], task_ids[:21_000])
+        self.assertEqual(self.project.log().count(DROPPED), 1)
 
     def test_a_worker_of_0_3_0_reads_a_compressed_task(self):
         folder = self.enterContext(tempfile.TemporaryDirectory(prefix="raftnet-"))
