@@ -1,7 +1,7 @@
 """raftnet as Celery's broker and result backend. docs/celery.md is the manual.
 
-After this package is imported, `raftnet://` works as `broker_url` and as `result_backend`. Nothing
-else in raftnet imports it.
+If raftnet is installed, its entry points let Celery import this package for a `raftnet://` URL.
+Otherwise the program must import it. Nothing else in raftnet does.
 """
 
 import importlib.util

@@ -3,6 +3,7 @@
 import contextlib
 import functools
 import math
+import re
 import time
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
@@ -31,6 +32,7 @@ Meta = dict[str, Any]       # Celery's record of a task's state and result
 _CHORD_TTL_S_MIN = 7 * 24 * 3600    # a member's outcome must last until the slowest member ends
 _VALUE_BYTES_MAX = WireConfig().message_bytes_max
 _TRACEBACK_CHARACTERS_KEPT = 10_000
+_TRANSPORT_PREFIX = re.compile(r"^[\w.:]+\+")      # as in raftnet.celery:Transport+raftnet://
 
 
 class Backend(KeyValueStoreBackend):
@@ -284,10 +286,11 @@ def _url_of_broker(setting: str | list[str] | None) -> str:
     urls = setting or SCHEME
     if isinstance(urls, str):
         urls = urls.split(";")
-    if not urls[0].startswith(SCHEME):
+    url = _TRANSPORT_PREFIX.sub("", urls[0])
+    if not url.startswith(SCHEME):
         return SCHEME
     check_single_url(urls)
-    return urls[0]
+    return url
 
 
 def _without_details(meta: Meta) -> Meta:

@@ -1,5 +1,11 @@
-"""Tells which part of a Celery worker, if any, is running this code."""
+"""Tells which part of a Celery worker, if any, is running this code.
 
+A worker whose broker is `raftnet://` imports this package before it sends its first signal. With a
+transport's path in the URL, or with another broker, the import can come later. So each of several
+signals is enough.
+"""
+
+import sys
 from typing import Any
 
 from celery import current_app, signals
@@ -8,7 +14,10 @@ from raftnet.client.core.process import Process, this_process
 
 DRIVER_TYPE = "raftnet"
 
+_MINGLE_MODULE = "celery.worker.consumer.mingle"
+
 _main_process: Process | None = None        # of the worker; the forks of its pool inherit this
+_is_pool_process = False
 
 
 def is_in_task() -> bool:
@@ -30,14 +39,30 @@ def must_outlast_outages() -> bool:
         from celery.worker import state  # producers do not need the worker's modules
 
         return state.should_stop is None and state.should_terminate is None
-    return _main_process is not None or is_in_task()
+    return _main_process is not None or _is_pool_process or is_in_task()
 
 
 @signals.worker_init.connect
-def _on_worker_init(**_arguments: Any) -> None:
-    from celery.worker.consumer.mingle import Mingle
-
+@signals.celeryd_after_setup.connect
+@signals.worker_ready.connect
+def _on_main_process(**_arguments: Any) -> None:
     global _main_process
     _main_process = this_process()
-    # Mingle is the step in which a new worker asks the others which tasks are revoked.
+
+
+@signals.worker_process_init.connect
+def _on_pool_process(**_arguments: Any) -> None:
+    global _is_pool_process
+    _is_pool_process = True
+
+
+@signals.worker_init.connect
+def _allow_mingle(**_arguments: Any) -> None:
+    """Mingle is the step in which a new worker asks the others which tasks are revoked."""
+    from celery.worker.consumer.mingle import Mingle
+
     Mingle.compatible_transports.add(DRIVER_TYPE)
+
+
+if _MINGLE_MODULE in sys.modules:       # worker_init may have been sent
+    _allow_mingle()
