@@ -21,6 +21,7 @@ from raftnet.celery.cluster import (
     cluster_of,
     has_addresses,
     split_token,
+    warn_unless_encrypted,
 )
 from raftnet.client import StateRefusedError, Status
 from raftnet.client.running import wait_for_new_key
@@ -51,6 +52,8 @@ class Backend(KeyValueStoreBackend):
             cluster_url = _url_of_broker(conf.broker_write_url)
         cluster = cluster_of(cluster_url, {**conf.broker_transport_options,
                                            **conf.result_backend_transport_options})
+        if conf.get("redis_backend_use_ssl"):
+            warn_unless_encrypted(cluster.client, "redis_backend_use_ssl")
         self._client = cluster.client
         self._last_called_id: str | None = None
         self._key_owner = cluster.key_owner

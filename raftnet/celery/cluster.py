@@ -6,8 +6,10 @@ from typing import Any, NamedTuple
 
 from celery.exceptions import ImproperlyConfigured
 
+from raftnet.celery import failures
 from raftnet.client import Client, MalformedError
 from raftnet.config import MachineConfig
+from raftnet.input.redaction import hide_tokens
 
 SCHEME = "raftnet://"
 TTL_S_MAX = MachineConfig().ttl_ms_max / 1000
@@ -37,6 +39,7 @@ class Cluster(NamedTuple):
 
 def cluster_of(url: str, options: Mapping[str, Any]) -> Cluster:
     """Return the cluster at a URL, without connecting to it. Raises ImproperlyConfigured."""
+    _check_no_database(url)
     prefix = options.get("global_keyprefix") or ""
     if not isinstance(prefix, str):
         raise ImproperlyConfigured(
@@ -54,6 +57,16 @@ def check_single_url(urls: Sequence[str]) -> None:
     if len(urls) > 1:
         raise ImproperlyConfigured("raftnet: the broker must have one URL; list the nodes in it "
                                    f"with commas, as in {SCHEME}HOST:PORT,HOST:PORT")
+
+
+@functools.cache        # once, not for each connection
+def warn_unless_encrypted(client: Client, setting: str) -> None:
+    """Warn that one of Celery's settings for TLS, which the application has set, is ignored."""
+    if client.endpoint.credentials:
+        return
+    failures.log.warning(
+        "raftnet ignores %s, and its connections are not encrypted. For TLS, start the nodes with "
+        "--secret, and use the URL that `raftnet token create NAME` prints", setting)
 
 
 def has_addresses(url: str) -> bool:
@@ -74,6 +87,19 @@ def split_token(url: str) -> tuple[str, str]:
 def with_token(url: str, token: str | None) -> str:
     """Undo `split_token`."""
     return url.replace(f"{SCHEME}**@", f"{SCHEME}{token}@")
+
+
+def _check_no_database(url: str) -> None:
+    """Refuse the database number of a Redis URL, or the virtual host of a RabbitMQ URL."""
+    token, _, location = url.removeprefix(SCHEME).rpartition("@")
+    _addresses, _, path = location.partition("/")
+    if token:
+        _pin, _, path = path.partition("/")
+    if path.strip("/"):
+        raise ImproperlyConfigured(
+            f"raftnet: the URL ends with {hide_tokens('/' + path)!r}, but a cluster has no "
+            "databases or virtual hosts; remove that, and separate applications with the transport "
+            "option global_keyprefix")
 
 
 def _seconds(options: Mapping[str, Any], name: str, default: float) -> float:

@@ -12,6 +12,7 @@ from raftnet.celery.cluster import (
     check_single_url,
     cluster_of,
     split_token,
+    warn_unless_encrypted,
     with_token,
 )
 from raftnet.celery.inbox import Inbox
@@ -59,6 +60,8 @@ class Transport(virtual.Transport):
         check_single_url(self.client.alt)
         url = self.as_uri(self.client.hostname, include_password=True)
         self.cluster = cluster_of(url, self.client.transport_options)
+        if self.client.ssl:
+            warn_unless_encrypted(self.cluster.client, "broker_use_ssl")
         if workerprocess.is_main_process():     # Celery's own settings decide how often it tries
             with failures.explained("connect"):
                 self.cluster.client.rights()
