@@ -13,14 +13,20 @@ from unittest import mock
 from celery import chain, chord, exceptions, group
 from kombu.exceptions import OperationalError
 
-from raftnet.celery import results
+from raftnet.celery import Backend, results
 from raftnet.client import Client
 from raftnet.report.celerycalls import celery_call
 from tests.celery import shop
-from tests.celery.project import LIMIT_S, Project, secured_cluster, wait_until_empty
+from tests.celery.project import (
+    LIMIT_S,
+    Project,
+    secured_cluster,
+    url_of,
+    wait_until_empty,
+)
 from tests.celery.shop import add, collect, echo, fail, note
 from tests.celery.troubles import noise
-from tools.processes import wait_until
+from tools.processes import LocalCluster, wait_until
 
 PREFIX = "shop/"
 MEBIBYTE = 1 << 20
@@ -322,6 +328,33 @@ class Refusals(unittest.TestCase):
         self.assert_refused(exceptions.ImproperlyConfigured, "lease_s", url, lease_s="long")
         self.assert_refused(exceptions.ImproperlyConfigured, "keyprefix", url, global_keyprefix=1)
         self.assert_refused(exceptions.ImproperlyConfigured, "with commas", f"{url};{url}")
+
+    def test_a_database_or_virtual_host(self):
+        for url in (project.settings["broker_url"], "raftnet://127.0.0.1:5001", "raftnet://"):
+            for path in ("/0", "/shop"):
+                self.assert_refused(exceptions.ImproperlyConfigured,
+                                    f"ends with '{path}'.*global_keyprefix", url + path)
+
+
+class SettingsForTls(unittest.TestCase):
+    SETTINGS = ("broker_use_ssl", "redis_backend_use_ssl")
+
+    def connect_twice(self, url):
+        with Project(url, **dict.fromkeys(self.SETTINGS, True)) as other:
+            for _ in range(2):
+                with other.app.connection() as connection:
+                    connection.connect()
+                Backend(app=other.app)
+
+    def test_each_gets_one_warning_without_encryption(self):
+        with LocalCluster(1) as cluster, self.assertLogs("raftnet") as logs:
+            self.connect_twice(url_of(cluster.start()))
+        for setting, warning in zip(self.SETTINGS, logs.output, strict=True):
+            self.assertRegex(warning, f"ignores {setting}.*not encrypted.*--secret")
+
+    def test_none_gets_a_warning_with_a_token(self):
+        with self.assertNoLogs("raftnet"):
+            self.connect_twice(project.settings["broker_url"])
 
 
 if __name__ == "__main__":

@@ -16,7 +16,13 @@ import unittest
 from pathlib import Path
 
 from tests.celery.project import LIMIT_S, kill, url_of
-from tools.processes import ROOT, LocalCluster, die_with_parent, own_environment, wait_until
+from tools.processes import (
+    ROOT,
+    LocalCluster,
+    die_with_parent,
+    own_environment,
+    wait_until,
+)
 
 SOURCE = ("raftnet", ".ci", "pyproject.toml", "README.md", "protocol.md")
 OTHER_PYTHONS = os.environ.get("RAFTNET_TESTS_CELERY_PYTHONS", "").split(os.pathsep)
