@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from raftnet.celery import failures
 from raftnet.client import Client, ErrorCode, NoAnswerError, RefusedError
+from raftnet.client.pooledwatch import PooledWatch
 
 TICK_S = 1.0        # as on Redis. At each tick, Celery checks whether a task's parents have failed.
 _KEYS_PER_REQUEST = 500
@@ -68,9 +69,9 @@ def _follow(client: Client, keys: list[bytes], prefix: bytes,
             yield Update(key, value)
 
     if len(keys) == 1:
-        watch = client.watch(keys[0], from_index=index)
+        watch = PooledWatch(client, keys[0], from_index=index)
     else:       # each watch needs a connection, so one watch of all results serves a whole group
-        watch = client.watch(prefix=prefix, from_index=index)
+        watch = PooledWatch(client, prefix=prefix, from_index=index)
     wanted = set(keys)
     with watch:
         while time.monotonic() < deadline:

@@ -355,6 +355,11 @@ class Link:
         self.close()
         raise permanent_error(exchange, code, text, leader)
 
+    @property
+    def is_answered(self) -> bool:
+        """Whether the link is connected, and something has come since it last sent anything."""
+        return self.connection is not None and not self._is_waiting
+
     def leave_silent_node(self) -> None:
         """Close an idle connection if another link has found its node silent since its last use."""
         silent_at = silences.unanswered_at.get(self.address, -math.inf)

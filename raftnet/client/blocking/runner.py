@@ -289,7 +289,10 @@ class Runner(ClientBase):
         link = channel.link
         exchange = NextChange(watch, next(self._request_ids) & 0xFFFFFFFF, while_value)
         try:
-            link.finish(exchange, deadline)
+            while exchange.unanswered:
+                link.turn(exchange, deadline)
+                if link.is_answered and clock() >= deadline:
+                    break               # another turn would close the connection
             if link.connection is not None:
                 link.connection.send(exchange.unwatch(next(self._request_ids) & 0xFFFFFFFF),
                                      clock() + END_S)
