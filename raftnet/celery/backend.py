@@ -12,7 +12,13 @@ from celery import exceptions, states
 from celery.backends.base import KeyValueStoreBackend
 from celery.result import GroupResult, ResultSet
 
-from raftnet.celery import chordbody, failures, results
+from raftnet.celery import (
+    chordbody,
+    failures,
+    results,
+    taskstates,
+    workerprocess,
+)
 from raftnet.celery.chords import Chord, Counted, Operation
 from raftnet.celery.cluster import (
     SCHEME,
@@ -23,7 +29,6 @@ from raftnet.celery.cluster import (
     split_token,
     warn_unless_encrypted,
 )
-from raftnet.client import StateRefusedError, Status
 from raftnet.client.running import wait_for_new_key
 from raftnet.config import WireConfig
 from raftnet.wire.reservedkeys import CELERY_CHORD, CELERY_GROUP, CELERY_RESULT
@@ -33,6 +38,7 @@ Meta = dict[str, Any]       # Celery's record of a task's state and result
 _CHORD_TTL_S_MIN = 7 * 24 * 3600    # a member's outcome must last until the slowest member ends
 _VALUE_BYTES_MAX = WireConfig().message_bytes_max
 _TRACEBACK_CHARACTERS_KEPT = 10_000
+_ENDS_OF_RUNS = states.READY_STATES | {states.RETRY}
 _TRANSPORT_PREFIX = re.compile(r"^[\w.:]+\+")      # as in raftnet.celery:Transport+raftnet://
 
 
@@ -55,6 +61,7 @@ class Backend(KeyValueStoreBackend):
         if conf.get("redis_backend_use_ssl"):
             warn_unless_encrypted(cluster.client, "redis_backend_use_ssl")
         self._client = cluster.client
+        self._states = taskstates.writer_of(cluster.client)
         self._last_called_id: str | None = None
         self._key_owner = cluster.key_owner
         self.task_keyprefix = CELERY_RESULT.key(cluster.key_owner).encode()
@@ -94,7 +101,7 @@ class Backend(KeyValueStoreBackend):
     def _store_result(self, task_id: str, result: Any, state: str, traceback: str | None = None,
                       request: Any = None, **_options: Any) -> Any:
         write = self._result_write(task_id, result, state, traceback, request)
-        self._store(write)
+        self._store(write, state, request)
         return result
 
     def _result_write(self, task_id: str, result: Any, state: str, traceback: str | None,
@@ -113,24 +120,14 @@ class Backend(KeyValueStoreBackend):
             expires_s = self.prepare_expires(failure_expires)
         return {"put": self.get_key_for_task(task_id), "value": value, "ttl": _ttl_s(expires_s)}
 
-    def _store(self, write: Operation) -> None:
-        put = functools.partial(self._put_unless_succeeded, write)
+    def _store(self, write: Operation, state: str, request: Any) -> None:
+        put = functools.partial(self._states.put, write, self._is_success,
+                                has_run_before=_has_run_before(request),
+                                ends_run=state in _ENDS_OF_RUNS)
         failures.send("store a result", put, wait_for_room=True)
 
-    def _put_unless_succeeded(self, write: Operation) -> None:
-        """Celery never replaces a success. Usually the key is new, and this takes one request."""
-        version = 0
-        while True:
-            try:
-                self._client.kv_put(write["put"], write["value"], write["ttl"],
-                                    condition={"version": version})
-                return
-            except StateRefusedError as error:
-                if error.status != Status.CONFLICT:
-                    raise
-                if error.value and self.decode(error.value)["status"] == states.SUCCESS:
-                    return
-                version = error.version or 0
+    def _is_success(self, value: bytes) -> bool:
+        return bool(value) and self.decode(value)["status"] == states.SUCCESS
 
     # --- waiting for results
 
@@ -258,7 +255,7 @@ class Backend(KeyValueStoreBackend):
                     result_write: Operation | None) -> None:
         def store_result() -> None:
             if result_write is not None:
-                self._store(result_write)
+                self._store(result_write, state, request)
 
         chord = self._chord(request.group)
         # One task id can stand at several positions, if its signature was frozen.
@@ -294,6 +291,14 @@ def _url_of_broker(setting: str | list[str] | None) -> str:
         return SCHEME
     check_single_url(urls)
     return url
+
+
+def _has_run_before(request: Any) -> bool:
+    """Return whether another process has probably stored a state of this task."""
+    if workerprocess.is_main_process():     # it reports on a task of its pool, such as a lost one
+        return True
+    delivery = getattr(request, "delivery_info", None) or {}
+    return bool(getattr(request, "retries", 0) or delivery.get("redelivered"))
 
 
 def _without_details(meta: Meta) -> Meta:
