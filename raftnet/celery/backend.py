@@ -2,7 +2,6 @@
 
 import contextlib
 import functools
-import math
 import re
 import time
 from collections.abc import Callable, Iterable, Iterator
@@ -15,6 +14,7 @@ from celery.result import GroupResult, ResultSet
 from raftnet.celery import (
     chordbody,
     failures,
+    patience,
     results,
     taskstates,
     workerprocess,
@@ -29,6 +29,7 @@ from raftnet.celery.cluster import (
     split_token,
     warn_unless_encrypted,
 )
+from raftnet.client import NoAnswerError
 from raftnet.client.running import wait_for_new_key
 from raftnet.config import WireConfig
 from raftnet.wire.reservedkeys import CELERY_CHORD, CELERY_GROUP, CELERY_RESULT
@@ -66,6 +67,7 @@ class Backend(KeyValueStoreBackend):
         self._key_owner = cluster.key_owner
         self.task_keyprefix = CELERY_RESULT.key(cluster.key_owner).encode()
         self.group_keyprefix = CELERY_GROUP.key(cluster.key_owner).encode()
+        patience.announce_gets(self.app)
 
     def __reduce__(self, args: tuple = (), kwargs: dict[str, Any] | None = None) -> tuple:
         return super().__reduce__(args, dict(kwargs or {}, url=self.url, expires=self.expires))
@@ -82,6 +84,9 @@ class Backend(KeyValueStoreBackend):
         return self.mget([key])[0]
 
     def mget(self, keys: list[bytes]) -> list[bytes | None]:
+        deadline = patience.deadline_of_get()
+        if deadline is not None and not workerprocess.must_outlast_outages():
+            return results.read_by(self._client, keys, deadline)
         read = functools.partial(results.read_many, self._client, keys)
         return failures.send("read a result", read)
 
@@ -141,14 +146,13 @@ class Backend(KeyValueStoreBackend):
                          callback: Callable[[str, Any], None] | None = None,
                          propagate: bool = True) -> Any:
         self._ensure_not_eager()
-        began = time.monotonic()
+        deadline = patience.deadline_of_get() or patience.deadline_after(timeout)
         meta = None
         if result.id == self._last_called_id and on_message is None:
-            meta = self._wait_briefly(result.id, timeout)
+            meta = self._wait_briefly(result.id, deadline)
         if meta is None:
-            if timeout is not None:
-                timeout -= time.monotonic() - began
-            ready = self.get_many([result.id], timeout, interval, no_ack, on_message, on_interval)
+            left_s = deadline - time.monotonic()
+            ready = self.get_many([result.id], left_s, interval, no_ack, on_message, on_interval)
             meta = dict(ready)[result.id]
 
         result._maybe_set_cache(meta)
@@ -156,12 +160,13 @@ class Backend(KeyValueStoreBackend):
             on_interval()       # raises the error of a failed parent, such as a chord's member
         return result.maybe_throw(propagate=propagate, callback=callback)
 
-    def _wait_briefly(self, task_id: str, timeout_s: float | None) -> Meta | None:
+    def _wait_briefly(self, task_id: str, deadline: float) -> Meta | None:
         """An optimization for `delay().get()`: return a new task's Meta if the task ends soon."""
         self._last_called_id = None
-        if timeout_s is not None and timeout_s < results.TICK_S:
+        if deadline - time.monotonic() < results.TICK_S:
             return None
-        with failures.explained("wait for a result"):
+        value = None
+        with failures.explained("wait for a result"), contextlib.suppress(NoAnswerError):
             value = wait_for_new_key(self._client, self.get_key_for_task(task_id), results.TICK_S)
         if not value:
             return None
@@ -194,28 +199,27 @@ class Backend(KeyValueStoreBackend):
         pending = {self.get_key_for_task(task_id): task_id for task_id in task_ids}
         if not pending:
             return
-        deadline = math.inf
-        if timeout is not None:
-            deadline = time.monotonic() + timeout
+        deadline = patience.deadline_after(timeout)
         updates = results.follow(self._client, list(pending), self.task_keyprefix, deadline)
         iterations = 0
-        for update in updates:
-            if update is None:
-                iterations += 1
-                if iterations == max_iterations:
-                    return
-                if on_interval is not None:
-                    with contextlib.suppress(failures.UnavailableError):    # it reads the parents
-                        on_interval()
-            elif update.key in pending:
-                meta = self.decode_result(update.value)
-                if on_message is not None:
-                    on_message(meta)
-                if meta["status"] in READY_STATES:
-                    yield pending.pop(update.key), meta
-                if not pending:
-                    return
-        raise exceptions.TimeoutError("The operation timed out.")
+        with contextlib.closing(updates):       # a traceback must not keep the watch running
+            for update in updates:
+                if update is None:
+                    iterations += 1
+                    if iterations == max_iterations:
+                        return
+                    if on_interval is not None:     # it may read states
+                        with contextlib.suppress(failures.UnavailableError):
+                            on_interval()
+                elif update.key in pending:
+                    meta = self.decode_result(update.value)
+                    if on_message is not None:
+                        on_message(meta)
+                    if meta["status"] in READY_STATES:
+                        yield pending.pop(update.key), meta
+                    if not pending:
+                        return
+        raise exceptions.TimeoutError(results.TIMED_OUT)
 
     # --- chords
 

@@ -1,14 +1,17 @@
 """Reads many keys at once, and follows their changes without polling."""
 
 import time
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from typing import NamedTuple
+
+from celery import exceptions
 
 from raftnet.celery import failures
 from raftnet.client import Client, ErrorCode, NoAnswerError, RefusedError
 from raftnet.client.pooledwatch import PooledWatch
 
 TICK_S = 1.0        # as on Redis. At each tick, Celery checks whether a task's parents have failed.
+TIMED_OUT = "The operation timed out."      # Celery's text
 _KEYS_PER_REQUEST = 500
 
 
@@ -27,6 +30,18 @@ def read_many(client: Client, keys: list[bytes]) -> list[bytes | None]:
     return values
 
 
+def read_by(client: Client, keys: list[bytes], deadline: float) -> list[bytes | None]:
+    """Like `read_many`, but outlast an outage until the deadline by time.monotonic."""
+    with failures.explained("wait for a result"):
+        while True:
+            try:
+                return read_many(client, keys)
+            except NoAnswerError as error:
+                if time.monotonic() >= deadline:
+                    raise exceptions.TimeoutError(TIMED_OUT) from error
+                failures.pause_after("wait for a result", error)
+
+
 def _read_batch(client: Client, keys: list[bytes]) -> list[bytes | None]:
     if len(keys) == 1:
         items = [client.kv_get(keys[0])]
@@ -42,7 +57,7 @@ def _read_batch(client: Client, keys: list[bytes]) -> list[bytes | None]:
 
 
 def follow(client: Client, keys: list[bytes], prefix: bytes,
-           deadline: float) -> Iterator[Update | None]:
+           deadline: float) -> Generator[Update | None, None, None]:
     """Yield the keys that exist, and then each change, until the deadline by time.monotonic.
 
     None is yielded every TICK_S. An outage only delays the updates, and may repeat some. All keys
