@@ -3,6 +3,7 @@
     python -m unittest tests.celery.long_roundtrips
 """
 
+import contextlib
 import os
 import socket
 import threading
@@ -123,13 +124,24 @@ class Commits(ShopCase):
 
 
 class Connections(ShopCase):
+    @contextlib.contextmanager
+    def assert_opens_none(self):
+        addresses = []
+        connect = socket.socket.connect
+
+        def note_and_connect(new_socket, address):
+            addresses.append(address)
+            connect(new_socket, address)
+
+        with mock.patch.object(socket.socket, "connect", note_and_connect):
+            yield
+        self.assertEqual(addresses, [])
+
     def assert_opens_none_again(self, wait):
         wait()
-        with mock.patch.object(socket.socket, "connect", autospec=True,
-                               side_effect=socket.socket.connect) as connect:
+        with self.assert_opens_none():
             wait()
             wait()
-        self.assertEqual(connect.call_count, 0)
         wait_until(lambda: not watches_on_node(), LIMIT_S, "no watch is left")
 
     def get_after_a_tick(self, signature):
@@ -149,10 +161,10 @@ class Connections(ShopCase):
         self.assert_opens_none_again(
             lambda: self.get_after_a_tick(group(note.s("slow", self.name), echo.s(1))))
 
-    def test_a_wait_that_times_out(self):
+    def test_a_task_that_never_starts(self):
         def time_out():
             with self.assertRaises(exceptions.TimeoutError):
-                project.app.AsyncResult(self.name).get(results.TICK_S)
+                add.apply_async((1, 2), queue="mail").get(1.5 * results.TICK_S)
 
         self.assert_opens_none_again(time_out)
 
@@ -179,6 +191,7 @@ class Connections(ShopCase):
         next(ready)
         self.backend.mark_as_done(task_ids[1], 1)
         next(ready)     # from the watch
+        self.backend.get_state(self.name)       # connects for the requests beside the watch
         pid = os.fork()
         if not pid:
             status = 1
@@ -188,8 +201,28 @@ class Connections(ShopCase):
             finally:
                 os._exit(status)
         self.assertEqual(os.waitpid(pid, 0)[1], 0)
-        self.backend.mark_as_done(task_ids[2], 2)
-        self.assertEqual(next(ready)[0], task_ids[2])
+        with self.assert_opens_none():
+            self.backend.mark_as_done(task_ids[2], 2)
+            self.assertEqual(next(ready)[0], task_ids[2])
+
+
+class Shards(unittest.TestCase):
+    def test_a_move_during_a_wait_and_between_two_states(self):
+        first, second = (self.enterContext(LocalCluster(1)).start() for _ in range(2))
+        sharded = self.enterContext(Project(url_of(first)))
+        sharded.run_raftnet(first, "shards", "add", second.addresses[0])
+        backend = sharded.app.backend
+        backend.mark_as_started("moved")
+
+        def move_and_finish():
+            """Celery calls this once, at the wait's first tick."""
+            sharded.run_raftnet(first, "shards", "move", "celery", "--to", "2")
+            backend.mark_as_done("moved", 42)
+
+        result = sharded.app.AsyncResult("moved")
+        self.assertEqual(result.get(LIMIT_S, on_interval=move_and_finish), 42)
+        backend.mark_as_started("moved")
+        self.assertEqual(sharded.app.AsyncResult("moved").get(LIMIT_S), 42)
 
 
 class Outages(unittest.TestCase):
