@@ -375,6 +375,7 @@ class Watching(Outages):
 
     def _turn(self, end: float) -> None:
         exchange = self._exchange
+        self._link.resume_wait()
         try:
             self._link.turn(exchange, min(end, self._deadline + self._link.timeouts.extra_s))
         except BaseException:

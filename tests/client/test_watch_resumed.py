@@ -46,6 +46,9 @@ class Node:
         found = {change.name: change for change in self.changes if change.index <= applied}
         return {key: found[key] for key in sorted(found) if found[key].type == EventType.PUT}
 
+    def resume_wait(self) -> None:
+        """This node is never silent."""
+
     def turn(self, exchange, deadline: float) -> None:
         """Take what is sent, and answer with one frame."""
         if exchange.told == LAST:

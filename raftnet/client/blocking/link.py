@@ -52,6 +52,7 @@ class Link:
         self.process = this_process()
         self.liveness = Liveness(nodes, clock())
         self._waited_s = 0.0                # in silence already, before the next turn
+        self._ended_in_silence = False          # a turn has, since `resume_wait`
         self._is_waiting = False                # nothing has come since something was sent
         self._refused = 0                       # by this connection's node: the newest code
 
@@ -186,6 +187,13 @@ class Link:
         if clock() < deadline:              # else it is our time that is up, not the node's fault
             self._lost(exchange, error, deadline)
 
+    def resume_wait(self) -> None:
+        """Call this before each turn of a wait that outlasts its turns' deadlines. The silence of
+        earlier turns then counts too, so that short turns also find a node silent."""
+        if self._ended_in_silence and self.connection is not None and not self.connection.readable:
+            self._waited_s = math.inf
+        self._ended_in_silence = False
+
     def finish(self, exchange, deadline: float) -> None:
         """Turn until the exchange has nothing unanswered."""
         while exchange.unanswered:
@@ -204,6 +212,7 @@ class Link:
             except TimeoutError as error:
                 now = clock()
                 if now >= deadline or is_foreign(error):
+                    self._ended_in_silence = True
                     raise
             else:
                 self._is_waiting = False
