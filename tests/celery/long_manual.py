@@ -4,11 +4,14 @@
 """
 
 import re
+import shutil
 import subprocess
 import sys
 import tempfile
+import tomllib
 import unittest
 from pathlib import Path
+from unittest import mock
 
 from tests.celery.project import LIMIT_S, kill
 from tests.documents import blocks
@@ -17,11 +20,23 @@ from tools.processes import ROOT, LocalCluster, die_with_parent, own_environment
 PAGE = "raftnet/docs/celery.md"
 PROGRAMS = {"python3": sys.executable, "raftnet": f"{sys.executable} -m raftnet",
             "celery": f"{sys.executable} -m celery"}
-WITHOUT_IMPORT = """
+PRODUCER = """
 from celery import Celery
-app = Celery(config_source="celeryconfig")
-print(app.send_task("tasks.add", (4, 5)).get())
+print(Celery({}).send_task("tasks.add", (4, 5)).get())
 """
+
+
+def install_entry_points(folder):
+    """Write the metadata of an installation, and return its folder. long_url.py uses a wheel."""
+    project = tomllib.loads(Path(ROOT, "pyproject.toml").read_text("utf-8"))["project"]
+    lines = []
+    for group, entries in project["entry-points"].items():
+        lines += [f"[{group}]", *(f"{name} = {target}" for name, target in entries.items())]
+    metadata = folder / "raftnet-0.dist-info"
+    metadata.mkdir()
+    (metadata / "METADATA").write_text("Name: raftnet\nVersion: 0\n", "utf-8")
+    (metadata / "entry_points.txt").write_text("\n".join(lines), "utf-8")
+    return metadata
 
 
 class Examples(unittest.TestCase):
@@ -41,6 +56,7 @@ class Examples(unittest.TestCase):
     def test_they_print_what_the_page_shows(self):
         cluster = self.enterContext(LocalCluster(1)).start()
         self.folder = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="raftnet-")))
+        metadata = install_entry_points(self.folder)
         self.variables = own_environment() | {"PYTHONPATH": ROOT, "C_FORCE_ROOT": "1",
                                               "RAFTNET_SERVERS": cluster.addresses[0]}
         tasks, session, settings = blocks.read(PAGE)
@@ -54,13 +70,15 @@ class Examples(unittest.TestCase):
                 self.addCleanup(kill, worker)
             else:
                 self.assertEqual(self.output(command), step.shown)
-        self.assertEqual(self.output("python3 -", WITHOUT_IMPORT), "9\n")
 
         readme = Path(ROOT, "README.md").read_text("utf-8")
-        lines = re.search(r"`(import raftnet.celery)`, and then `(.+)`", readme).groups()
-        source = "\n".join(["from celery import Celery", *lines,
-                            "print(app.send_task('tasks.add', (5, 6)).get())"])
-        self.assertEqual(self.output("python3 -", source), "11\n")
+        urls = dict(re.findall(r"`(CELERY_\w+)=(\S+)`", readme))
+        with mock.patch.dict(self.variables, urls):
+            self.assertEqual(self.output("python3 -", PRODUCER.format("")), "9\n")
+
+        shutil.rmtree(metadata)     # the page's settings need no installation
+        source = PRODUCER.format('config_source="celeryconfig"')
+        self.assertEqual(self.output("python3 -", source), "9\n")
 
 
 if __name__ == "__main__":
