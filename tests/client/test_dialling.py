@@ -319,9 +319,9 @@ class IdleConnectionsTest(OldClientCase):
         with mock.patch.object(Connection, "send", side_effect=AssertionError):
             self.old.close()
 
-    def test_a_wait_that_ends_as_planned_leaves_the_other_connections_open(self):
+    def test_a_wait_that_ends_as_planned_leaves_all_connections_open(self):
         self.assertIsNone(wait_for_new_key(self.old, b"missing", 0.1))
-        self.assertEqual(self.connected_to_old_leader(), self.IDLE - 1)
+        self.assertEqual(self.connected_to_old_leader(), self.IDLE)
 
     def test_a_refusal_leaves_the_other_connections_open(self):
         self.leader.script.append(Refuse(ErrorCode.BAD_REQUEST))
