@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from tests.documents.blocks import Block
 
 DOCUMENTS = {
+    "airflow.md": "needs Airflow: celery/long_airflow.py runs it",
     "celery.md": "needs Celery: celery/long_manual.py runs it",
     "containers.md": "tests/deploy/long_pods.py runs it, but for `docker build` and `docker run`",
     "demonstration.md": "tests/tools/test_demo.py plays the same",
