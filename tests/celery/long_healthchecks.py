@@ -89,6 +89,8 @@ class Few(unittest.TestCase):
         drained.dequeue()
         note.apply_async(["ran"], ignore_result=True)
         self.project.wait_for_notes(1)
+        wait_until(lambda: any("/raftnet.pools/" in key for key in self.client.kv), LIMIT_S,
+                   "the worker has published its figures")
         return worker
 
     def ping(self):
@@ -96,8 +98,11 @@ class Few(unittest.TestCase):
         subprocess.run([sys.executable, "-m", "tests.celery.probes", str(self.FORKED_PINGS)],
                        env=own_environment() | variables, cwd=ROOT, check=True)
         for _ in range(self.COMMAND_LINES):
-            self.project.run("inspect", "ping", "--timeout", str(LIMIT_S),
-                             "--destination", "celery@shop")
+            self.ping_from_the_command_line()
+
+    def ping_from_the_command_line(self):
+        self.project.run("inspect", "ping", "--timeout", str(LIMIT_S),
+                         "--destination", "celery@shop")
 
     def leave_before_the_reply(self, worker):
         """One probe gives up, and another is killed. Only then does the worker reply."""
@@ -109,8 +114,8 @@ class Few(unittest.TestCase):
         self.assertEqual(self.project.app.control.ping(timeout=0.01), [])
         kill(probe)
         worker.send_signal(signal.SIGCONT)
-        # The worker replies in order.
-        self.assertTrue(self.project.app.control.ping(timeout=LIMIT_S, limit=1))
+        # The worker replies in order. A ping from this process could get the late reply instead.
+        self.ping_from_the_command_line()
 
     def test_rows_series_and_keys_stay_the_same(self):
         worker = self.start_application()

@@ -68,7 +68,7 @@ class Counted:
         return self._differences(self.sums, None if self._earlier is None else self._earlier.sums)
 
     def rates_without(self, queues: Collection[QueueStatistics]) -> Rates:
-        """The same of all queues but these."""
+        """Return the summed rates of all queues except these."""
         earlier = self._earlier
         if earlier is None:
             return dict.fromkeys(RATED)
