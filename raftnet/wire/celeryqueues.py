@@ -10,8 +10,8 @@ import re
 BACKLOG_MS = 2_000      # shorter than the 5 s after which an event expires
 
 _UUID = rb"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"
-_REPLIES = re.compile(_UUID + rb"\.reply\..+\.pidbox\Z")    # UUID.reply.celery.pidbox
-_COMMANDS = re.compile(rb"@.+\.pidbox\.[0-9a-f]{8}\Z")      # celery@HOST.celery.pidbox.5f0c9a1e
+_REPLIES = re.compile(_UUID + rb"\.reply\.")                # UUID.reply.celery.pidbox
+_COMMANDS = re.compile(rb"\.pidbox\.[0-9a-f]{8}\Z")         # celery@HOST.celery.pidbox.5f0c9a1e
 _EVENTS = re.compile(rb"celeryev\." + _UUID + rb"\Z")       # celeryev.UUID
 _HINT = re.compile(rb"\.pidbox|celeryev\.")                 # faster, for scans of all queues
 
@@ -20,7 +20,8 @@ def is_celery_internal(name: bytes) -> bool:
     """Return whether a queue carries Celery's commands, replies or events."""
     if not _HINT.search(name):
         return False
-    return bool(_COMMANDS.search(name) or _REPLIES.search(name) or _EVENTS.search(name))
+    has_commands = b"@" in name and bool(_COMMANDS.search(name))
+    return has_commands or is_celery_replies(name) or bool(_EVENTS.search(name))
 
 
 def is_celery_replies(name: bytes) -> bool:
