@@ -4,7 +4,7 @@ import dataclasses
 from unittest import mock
 
 from raftnet.client import MalformedError
-from raftnet.tasks import App, current, sleep
+from raftnet.tasks import App, Retry, current, sleep
 from raftnet.tasks.delivery import skipmissed
 from tests.tasks.test_app import AppCase
 
@@ -60,10 +60,10 @@ class OwnerTest(AppCase):
 class SkipMissedTest(AppCase):
     """The test mode has no leader, so `tick` does its work. long_failures.py has a real one."""
 
-    def schedule(self, function, skip_missed=True):
+    def schedule(self, function, skip_missed=True, **options):
         patch = mock.patch.object(skipmissed, "stored_schedule")
         self.stored = self.enterContext(patch).return_value
-        self.app.set_schedule("a", self.app.task(function, name="tick").bind(), every=1,
+        self.app.set_schedule("a", self.app.task(function, name="tick", **options).bind(), every=1,
                               skip_missed=skip_missed)
 
     def tick(self, *times):
@@ -91,6 +91,19 @@ class SkipMissedTest(AppCase):
         self.tick(2, 3)
         self.cluster.run("1h")
         self.assertEqual((self.seen, len(self.cluster.done()), self.leftovers()), ([1, 3], 1, []))
+
+    def test_a_tick_that_has_raised_retry_gives_way(self):
+        def poll():
+            self.seen.append(current().tick)
+            if current().tick == 1:
+                raise Retry(30)
+
+        self.schedule(poll, retries=2)
+        self.tick(1)
+        self.cluster.run()
+        self.tick(2, 3)
+        self.cluster.run("1h")
+        self.assertEqual((self.seen, self.leftovers()), ([1, 3], []))
 
     def test_a_busy_queue_does_not_skip_every_tick(self):
         self.schedule(lambda: self.seen.append(current().tick))

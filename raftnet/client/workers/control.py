@@ -31,8 +31,8 @@ class Control:
     pool_wakes_parents = False
     # Whether this job is such a child, and leaves its acknowledgement to the pool.
     is_child = False
-    # The number of attempts before the workflow's last stored step. They count for neither retries
-    # nor backoff.
+    # The number of earlier attempts that count for neither retries nor backoff, such as those
+    # before a workflow's last stored step.
     forgiven = 0
     # The queue's backoff, computed without the forgiven attempts. None lets the nodes compute it.
     queue_backoff_s: float | None = None

@@ -50,11 +50,11 @@ def skip_if_outdated(store: Checkpoints, schedule_name: str, tick: int) -> None:
         elif schedule := stored_schedule(client, message.queue, schedule_name):
             tick_to_run = schedule.last_s       # its newest tick
         else:       # the schedule was removed, or its ticks come from another queue
-            if _has_successor(message, schedule_name, tick) and not store.entries:
+            if _has_successor(message, schedule_name, tick) and not store.is_workflow:
                 _skip(store)
             return
 
-        if tick >= tick_to_run or store.entries:        # this job runs
+        if tick >= tick_to_run or store.is_workflow:        # this job runs
             if stored_tick is not None:
                 store.request([{"delete": key}])
             return

@@ -1,9 +1,10 @@
 """Cases in which attempts are not counted in the usual way.
 
 The nodes count every failed delivery, and client/workers/attempts.py decides from that count
-whether a job is retried. But a job that a worker cannot start must use no attempt, and a workflow's
-count starts again with each stored step and omits the attempts that a shutdown has ended. In these
-cases, the worker applies the queue's retry settings itself.
+whether a job is retried. But a job that a worker cannot start must use no attempt, and a Retry must
+use none of the task's `retries`. A workflow's count also starts again with each stored step, and
+omits the attempts that a shutdown has ended. In these cases, the worker applies the queue's retry
+settings itself.
 """
 
 import contextlib
@@ -11,10 +12,17 @@ import time
 
 from raftnet.client import LeasedMessage, RaftnetError
 from raftnet.client.calls.retrying import may_heal
-from raftnet.client.values.endings import FULL_DELAY_S, Ending, ending_after
+from raftnet.client.values.endings import FULL_DELAY_S, Ending, ending_after, is_request
 from raftnet.client.values.settings import Settings
 from raftnet.client.values.unstarted import Unstarted
-from raftnet.tasks.workflows.checkpoints import DAY_S, FORGIVEN, Checkpoints, Leaving
+from raftnet.client.workers.attempts import Policy
+from raftnet.tasks.workflows.checkpoints import (
+    DAY_S,
+    FORGIVEN,
+    RETRY_REQUESTS,
+    Checkpoints,
+    Leaving,
+)
 from raftnet.wire.reservedkeys import JobKeys
 
 _DOUBLINGS_MAX = 63
@@ -75,7 +83,7 @@ def _count_unstarted(message: LeasedMessage, reason: str) -> Ending:
     return Ending("release", delay_s, reason)
 
 
-# --- a workflow that has made progress, or has left a stopping pool
+# --- attempts that use no retry
 
 
 def forgive_this_attempt(store: Checkpoints) -> None:
@@ -83,22 +91,57 @@ def forgive_this_attempt(store: Checkpoints) -> None:
     store.note({FORGIVEN: store.entries.get(FORGIVEN, 0) + 1})
 
 
-def forgive_earlier_attempts(store: Checkpoints) -> None:
-    """Tell the job's Control to count retries and backoff from the last stored step.
+def count_failure(store: Checkpoints, error: BaseException) -> None:
+    """Tell the job's Control how many earlier attempts do not count for this exception. If it is a
+    Retry, later exceptions will not count this attempt.
 
     If a step was stored in attempt 4, for example, a failure of that attempt counts as the first.
     """
     control = store.control
-    deliveries = store.message.deliveries
-    retries = control.policy.retries or 0
-    # Most tasks have no steps, so spend a request on the entries only if the job would otherwise
-    # become a dead letter.
-    is_out_of_retries = 0 < retries < deliveries
-    if store.is_read or is_out_of_retries:
-        with contextlib.suppress(Leaving):      # if the read fails, nothing is forgiven
-            control.forgiven = store.entries.get(FORGIVEN, 0)
+    with contextlib.suppress(Leaving):      # if the read fails, nothing is forgiven
+        if is_request(error) and ending_after(error).verb == "nack":
+            control.forgiven = _count_retry_request(store)
+        else:
+            control.forgiven = _forgiven_attempts(store)
     if control.forgiven and control.policy.backoff_s is None:
-        control.queue_backoff_s = _queue_backoff_s(store.message, deliveries - control.forgiven)
+        failures = store.message.deliveries - control.forgiven
+        control.queue_backoff_s = _queue_backoff_s(store.message, failures)
+
+
+def delete_counts(store: Checkpoints) -> None:
+    """Delete the key of a job that becomes a dead letter, unless a redrive needs its steps."""
+    if store.is_used and not store.is_workflow:
+        with contextlib.suppress(Leaving):      # the key expires by itself
+            store.execute(store.deletes())
+
+
+def _count_retry_request(store: Checkpoints) -> int:
+    """Note a Retry, and return the number of earlier attempts that do not lengthen its backoff.
+    Other Retry exceptions do lengthen it, so that a job that polls slows down."""
+    counts_failures = _counts_failures(store.control.policy)
+    if not (counts_failures or store.is_read):
+        return 0
+    forgiven: int = store.entries.get(FORGIVEN, 0)
+    requests: int = store.entries.get(RETRY_REQUESTS, 0)
+    if counts_failures:
+        store.note({FORGIVEN: forgiven + 1, RETRY_REQUESTS: requests + 1})
+    return max(forgiven - requests, 0)
+
+
+def _forgiven_attempts(store: Checkpoints) -> int:
+    """Return the number of earlier attempts that count for neither `retries` nor the backoff."""
+    if not store.is_read:
+        # Most jobs have no entries, so spend a request only if they could change the outcome.
+        could_matter = store.message.deliveries > 1 and _counts_failures(store.control.policy)
+        if not (could_matter and store.exists()):
+            return 0
+    forgiven: int = store.entries.get(FORGIVEN, 0)
+    return forgiven
+
+
+def _counts_failures(policy: Policy) -> bool:
+    """Return whether a task has an option that depends on the number of its failures."""
+    return bool(policy.retries) or policy.backoff_s is not None
 
 
 def _queue_backoff_s(message: LeasedMessage, failures: int) -> float | None:

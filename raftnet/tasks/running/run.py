@@ -493,11 +493,13 @@ class Run:
             elif isinstance(error, _Shutdown):
                 retrying.forgive_this_attempt(self.store)
             else:
-                retrying.forgive_earlier_attempts(self.store)
+                retrying.count_failure(self.store, error)
         self.inbox.reopen(error)
         settling.prepare_retry(self.store, self.inbox)
 
         ending = self.control.ending(message, error)
+        if ending.verb == "reject":
+            retrying.delete_counts(self.store)
         if self.reported and (ending == CANCELLED or ending.verb == "reject"):
             self.connection.report(Report(message, self.reported, is_final=True))
         if self.control.forced_cause:

@@ -48,9 +48,10 @@ RENEW_S = DAY_S         # a key that does not change is written again after this
 FULL_WAIT_S = 60.0      # how long a step's result waits for memory, before the step is repeated
 _FULL_PAUSE_S = 0.5
 
-# The entry with the number of failed attempts before the last stored step, and of those that a
-# shutdown has ended. They count neither towards the task's `retries` nor towards its backoff.
+# The entry with the number of attempts that count neither towards the task's `retries` nor towards
+# its backoff: all before the last stored step, and later ones that a shutdown or a Retry has ended.
 FORGIVEN = "earlier attempts"
+RETRY_REQUESTS = "retry requests"       # the entry with the number of those later Retry exceptions
 WAITS = "waits"         # the entry that lists the waits of a suspended job
 
 _CLUSTER_LIMITS = ("keys_max", "dedup_ids_max", "kept_reply_bytes_max")     # not the job's fault
@@ -111,6 +112,11 @@ class Checkpoints:
         return bool(self._entries)
 
     @property
+    def is_workflow(self) -> bool:
+        """Whether the job has any entry besides the counts of its attempts."""
+        return any(name not in (FORGIVEN, RETRY_REQUESTS) for name in self.entries)
+
+    @property
     def has_notes(self) -> bool:
         return self.is_used and bool(self._notes)
 
@@ -125,6 +131,11 @@ class Checkpoints:
                     self._entries = self._read()
                     self.control.entries = self._entries
         return self._entries
+
+    def exists(self) -> bool:
+        """Return whether any entries are stored. Unlike reading them, this needs no log entry."""
+        with self.guarded():
+            return self.message.client.kv_get(self.keys.steps) is not None
 
     def _read(self) -> Entries:
         """Read the entries. The same transaction reads the inbox, and any request to cancel."""
@@ -150,8 +161,9 @@ class Checkpoints:
         self._writer = Writer(self.keys, head, entries)
         # If the job has had fewer attempts than are forgiven, a redrive has reset its deliveries.
         if entries.get(FORGIVEN, 0) >= self.message.deliveries:
-            del entries[FORGIVEN]
-            self._notes.append({FORGIVEN: None})
+            reset = {FORGIVEN: 0, RETRY_REQUESTS: None}     # `flush` needs one entry to remain
+            update(entries, reset)
+            self._notes.append(reset)
         return entries
 
     def _check_lease(self) -> None:
@@ -183,6 +195,8 @@ class Checkpoints:
             earlier_attempts = self.message.deliveries - 1
             if self.entries.get(FORGIVEN, 0) != earlier_attempts:
                 changes = changes | {FORGIVEN: earlier_attempts}
+            if RETRY_REQUESTS in self.entries:
+                changes = changes | {RETRY_REQUESTS: None}
 
             give_up_at = time.monotonic()
             if not self.failure:        # a run that has already failed tries only once
