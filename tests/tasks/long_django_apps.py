@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import random
 import sys
 import types
 import unittest
@@ -15,7 +16,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.db import connection, transaction
 
 from raftnet.client import RaftnetError
-from raftnet.tasks import App, current
+from raftnet.tasks import App, current, step
 from raftnet.tasks.django import Backend, app, signals, task_backends
 from tests.systems.long_frameworks import WORK, ProjectCase
 from tests.tasks import long_django
@@ -166,6 +167,36 @@ class TestTransactionTest(test.TestCase):
 
     async def test_in_an_async_test(self):
         self.check()
+
+
+class OrderTest(unittest.TestCase):
+    def test_held_calls_keep_their_order_among_writing_steps_and_callbacks(self):
+        def write():
+            connection.cursor().execute("INSERT INTO ledger VALUES (1)")
+
+        owner = App("shop", on_commit=True)
+
+        @owner.task
+        def book(seed: int) -> None:
+            chance = random.Random(seed)
+            with contextlib.suppress(ZeroDivisionError), transaction.atomic():
+                for number in range(8):
+                    mail.using(group="ada").enqueue(number)
+                    for place in range(chance.randrange(4)):
+                        step(f"write {number}.{place}", write)
+                    with chance.choice([transaction.atomic, rolled_back])():
+                        transaction.on_commit(lambda: 1 / 0)
+
+        sent = []
+        mail = owner.task(name="mail")(lambda number: sent.append(number))
+        connection.cursor().execute("CREATE TABLE ledger (amount)")
+        self.addCleanup(connection.cursor().execute, "DROP TABLE ledger")
+        with owner.testing() as cluster:
+            for seed in range(20):
+                job = book.enqueue(seed)
+                cluster.run()
+                self.assertEqual((job.state(), sent), ("done", list(range(8))), seed)
+                sent.clear()
 
 
 class OptionsTest(unittest.TestCase):

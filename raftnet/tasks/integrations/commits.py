@@ -16,6 +16,11 @@ from typing import Any
 from django.conf import settings
 from django.db import connections
 
+from raftnet.tasks.integrations.commithooks import (
+    StepCallback,
+    add_in_order,
+    callback_of,
+)
 from raftnet.tasks.workflows.checkpoints import Checkpoints, Leaving
 
 _WRITING_SQL = re.compile(r"""
@@ -23,8 +28,6 @@ _WRITING_SQL = re.compile(r"""
     (?: (?:insert|update|delete|replace|merge|truncate|create|alter|drop|call) \b
       | with\b .*? [()] \s*+ (?:insert|update|delete|merge) \s      # in or after a WITH clause
     )""", re.IGNORECASE | re.DOTALL | re.VERBOSE)
-# The index of the function in each tuple of Django's list `connection.run_on_commit`.
-_FUNCTION = 1
 
 
 class Commits:
@@ -67,11 +70,9 @@ class Commits:
 
     def _wait_for_commit(self, entry: str, connection: Any) -> None:
         """Have Django call `_note_commit` when this connection commits."""
-        callback = functools.partial(self._note_commit, entry, connection)
+        callback = StepCallback(functools.partial(self._note_commit, entry, connection))
         self._waiting.setdefault(entry, {})[connection] = callback
-        connection.on_commit(callback)
-        # Move our callback to the front, because Django skips all callbacks after one that raises.
-        connection.run_on_commit.insert(0, connection.run_on_commit.pop())
+        add_in_order(connection, callback)
 
     def _note_commit(self, entry: str, connection: Any) -> None:
         """Note that a connection has committed. After the step's last one, remove its entry."""
@@ -99,7 +100,7 @@ class Commits:
 
 def _remove_callback(connection: Any, callback: Callable[[], None]) -> bool:
     """Remove a commit callback from a connection. Returns False if the callback was not there."""
-    others = [hook for hook in connection.run_on_commit if hook[_FUNCTION] is not callback]
+    others = [hook for hook in connection.run_on_commit if callback_of(hook) is not callback]
     if len(others) == len(connection.run_on_commit):
         return False
     connection.run_on_commit[:] = others

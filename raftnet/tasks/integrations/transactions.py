@@ -1,11 +1,9 @@
 """Calls a function when this thread's open Django transactions have committed.
 
 A test block is an atomic block that belongs to a test, and not to the code under test: a TestCase
-has opened it, or it encloses `app.testing()`. A hook is a tuple in Django's list
-`connection.run_on_commit`, which holds one commit callback.
+has opened it, or it encloses `app.testing()`.
 """
 
-import bisect
 import contextlib
 from collections.abc import Callable, Iterator
 from typing import Any
@@ -14,24 +12,17 @@ from asgiref.sync import sync_to_async
 from django.conf import settings
 from django.db import connections, transaction
 
+from raftnet.tasks.integrations.commithooks import (
+    HeldCallback,
+    Hook,
+    add_in_order,
+    callback_of,
+)
+
 # `await in_database_thread(f)(...)` calls f in the thread that runs the async caller's queries.
 in_database_thread = sync_to_async
 
-_FUNCTION = 1       # the index of the callback in a hook
 _blocks_around_testing: list[Any] = []      # the atomic blocks that enclose an app.testing()
-
-
-class _CommitCountdown:
-    """A commit callback for several databases. It calls the function at the last of the commits."""
-
-    def __init__(self, function: Callable[[], None], commits: int) -> None:
-        self._function = function
-        self._commits_left = commits
-
-    def __call__(self) -> None:
-        self._commits_left -= 1
-        if self._commits_left == 0:
-            self._function()
 
 
 def open_ones(is_testing: bool) -> list[Any]:
@@ -55,18 +46,15 @@ def open_ones(is_testing: bool) -> list[Any]:
 def after_commit(open_connections: list[Any], function: Callable[[], None]) -> None:
     """Call the function when all of these connections have committed.
 
-    The function runs before the program's own callbacks, because Django skips all callbacks after
-    one that raises. Inside a test block, the callbacks keep their order, which Django's
-    `captureOnCommitCallbacks` relies on.
+    The function runs before the program's own callbacks. Inside a test block, the callbacks keep
+    their order instead, which Django's `captureOnCommitCallbacks` relies on.
     """
-    countdown = _CommitCountdown(function, commits=len(open_connections))
+    callback = HeldCallback(function, commits=len(open_connections))
     for connection in open_connections:
-        connection.on_commit(countdown)
-        if not any(map(_is_test_block, connection.atomic_blocks)):
-            # Move the new hook from the end of the list to just after our earlier hooks. Those are
-            # at the front, because their sort key is False.
-            our_hook = connection.run_on_commit.pop()
-            bisect.insort(connection.run_on_commit, our_hook, key=_is_foreign_hook)
+        if any(map(_is_test_block, connection.atomic_blocks)):
+            connection.on_commit(callback)
+        else:
+            add_in_order(connection, callback)
 
 
 @contextlib.contextmanager
@@ -98,13 +86,13 @@ def testing() -> Iterator[None]:
 def _simulate_commit(connection: Any) -> None:
     """Remove our callbacks from the connection, and call them unless it has to roll back."""
     hooks = list(connection.run_on_commit)
-    connection.run_on_commit[:] = [hook for hook in hooks if _is_foreign_hook(hook)]
+    connection.run_on_commit[:] = [hook for hook in hooks if not _is_for_held_calls(hook)]
     if connection.needs_rollback:
         return
     for hook in hooks:
-        if not _is_foreign_hook(hook):
-            countdown = hook[_FUNCTION]
-            countdown()
+        if _is_for_held_calls(hook):
+            callback = callback_of(hook)
+            callback()
 
 
 def _initialized_connections() -> list[Any]:
@@ -122,6 +110,5 @@ def _is_test_block(block: Any) -> bool:
     return block._from_testcase or block in _blocks_around_testing
 
 
-def _is_foreign_hook(hook: tuple[Any, ...]) -> bool:
-    """Return whether the hook was added by other code than `after_commit`."""
-    return type(hook[_FUNCTION]) is not _CommitCountdown
+def _is_for_held_calls(hook: Hook) -> bool:
+    return isinstance(callback_of(hook), HeldCallback)
