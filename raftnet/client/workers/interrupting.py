@@ -4,8 +4,9 @@ control.py defines pending exceptions. The signal carries no data. Its handler l
 is running at that moment, so a late signal cannot hit the next job.
 
 The exception is raised only in the user's code, and never during a *protected call*: a call of
-raftnet or of a database library, including the callbacks of a commit. If the signal arrives during
-a protected call, there are two further ways to deliver the exception:
+raftnet or of a database library. Such a library may in turn call the user's code, and callbacks.py
+decides when that code can be interrupted. If the signal arrives during a protected call, there
+are two further ways to deliver the exception:
 
 - The signal is repeated until the exception has been raised.
 - A *profile function* raises the exception just before the job's next protected call begins. This
@@ -29,6 +30,7 @@ from types import FrameType
 from typing import Any
 
 from raftnet.client.core.process import this_process
+from raftnet.client.workers.callbacks import DJANGO_SIGNALS, CallbackRules
 from raftnet.client.workers.control import Control
 from raftnet.client.workers.databaselibraries import is_in_database_library
 
@@ -46,6 +48,8 @@ _REPEAT_S = 0.02
 # not run, which would leave a lock held, or a database connection in its transaction.
 _CLEANUPS = {"__exit__", "__del__", "close", "release"}
 _DATABASE_CLEANUPS = {"rollback", "set_rollback", "savepoint_rollback", "remove", "putconn"}
+# Outside a transaction, this runs its callback at once, for a write that is already committed.
+_ON_COMMIT = "on_commit"
 # A direct call of a task only passes through this function of raftnet, so it is not protected.
 _UNPROTECTED_QUALNAME = "Task.__call__"
 
@@ -63,6 +67,7 @@ class Interrupter:
 
     def __init__(self) -> None:
         self._control: Control | None = None        # of the running job
+        self._callback_rules = CallbackRules()
         self._main_thread_id = get_ident()
         self._process = this_process()
         self._send_lock = allocate_lock()
@@ -72,9 +77,12 @@ class Interrupter:
         """Restore the signal's previous handler."""
         signal.signal(SIGNAL, signal.SIG_IGN)       # discards a signal that is on its way
         signal.signal(SIGNAL, self._previous_handler or signal.SIG_DFL)
+        self._callback_rules.close()
 
     def begin(self, control: Control) -> None:
         """Let the stop requests of this job interrupt the main thread."""
+        if DJANGO_SIGNALS in sys.modules and not self._callback_rules.is_watching_saves:
+            self._callback_rules.watch_saves()
         self._control = control
         control.interrupt = self._interrupt
 
@@ -87,6 +95,7 @@ class Interrupter:
             with self._send_lock:
                 if sys.getprofile() == self._on_call:
                     sys.setprofile(None)
+            self._callback_rules.end_waits()
 
     def _interrupt(self, control: Control) -> None:
         """Send the signal now, and repeat it from a new thread for as long as it is needed."""
@@ -129,30 +138,43 @@ class Interrupter:
         if self._control is None or not self._control.pending:
             sys.setprofile(None)
         elif event == "call" and _may_raise_before(frame):
-            self._raise_if_in_user_code(frame.f_back)
+            self._raise_if_in_user_code(frame.f_back, is_in_database_library(frame))
 
-    def _raise_if_in_user_code(self, frame: FrameType | None) -> None:
-        """Raise the pending exception if the frame is in the user's code. Otherwise return.
-
-        It is in the user's code if it runs inside `interruptibly`, and inside no protected call.
-        """
-        if frame is not None and frame.f_globals.get("__name__") == "contextlib":
+    def _raise_if_in_user_code(self, frame: FrameType | None,
+                               is_before_library_call: bool = False) -> None:
+        """Raise the pending exception if the frame is in the user's code, and that code can be
+        interrupted now. Otherwise return."""
+        if frame is None or is_in_database_library(frame):
+            return
+        if frame.f_globals.get("__name__") == "contextlib":
             return      # raising here could leave a context manager entered, but never exited
-
-        # Find the innermost frame of raftnet or of a database library. It must be `interruptibly`.
-        while frame is not None:
-            if _is_in_raftnet(frame) or is_in_database_library(frame):
-                break
-            frame = frame.f_back
-        if frame is None or frame.f_code is not interruptibly.__code__:
+        stack = _stack_of_job(frame)
+        if stack is None:
+            return
+        if not self._callback_rules.may_raise(stack, is_before_library_call):
             return
 
         if self._control is None:
             return
         error = self._control.take()
         if error is not None:
+            self._callback_rules.end_waits()
             self._control.was_interrupted = True
             raise error
+
+
+def _stack_of_job(frame: FrameType | None) -> list[FrameType] | None:
+    """Return the frame and its callers inside `interruptibly`, the innermost first.
+
+    Return None if the frame does not run inside `interruptibly`, or runs inside a call of raftnet.
+    """
+    stack = []
+    while frame is not None and not _is_in_raftnet(frame):
+        stack.append(frame)
+        frame = frame.f_back
+    if frame is None or frame.f_code is not interruptibly.__code__:
+        return None
+    return stack
 
 
 def _may_raise_before(frame: FrameType) -> bool:
@@ -169,7 +191,7 @@ def _may_raise_before(frame: FrameType) -> bool:
         # A private function may be the callback of a weak reference. Python ignores exceptions in
         # such a callback, so the pending exception would be lost and the job would continue.
         is_public = name[0].isalpha()
-        return is_public and name not in _DATABASE_CLEANUPS
+        return is_public and name not in _DATABASE_CLEANUPS and name != _ON_COMMIT
     return _is_in_raftnet(frame)
 
 
