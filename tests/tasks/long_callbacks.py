@@ -5,6 +5,7 @@ Each job runs in this process, on SQLite, and asks for its own stop at a chosen 
 
 import contextlib
 import functools
+import heapq
 import signal
 import time
 import unittest
@@ -211,7 +212,7 @@ class Django(CallbackCase):
             self.work()
 
         def outer_handler():
-            hooks["get_prep_value"] = self.stop
+            self.stop()
             hooks["post_save"] = late_handler
             Invoice.objects.create()
             self.overstay()
@@ -239,6 +240,17 @@ class Django(CallbackCase):
                 with self.subTest(place):
                     done = self.stopped_in(place, self.work_slowly, function)
                     self.assertEqual(done, ["enqueue", "query"])
+
+    def test_utilities_that_django_calls_are_not_taken_for_callbacks(self):
+        def create():
+            # Django runs `merge`, which sends the stop and a signal without a frame of this file.
+            stops = filter(None, map(self.control.stop, [self.cause]))
+            repetitions = filter(None, map(signal.raise_signal, [SIGNAL]))
+            Invoice.objects.bulk_create(heapq.merge(stops, repetitions, [Invoice()]))
+
+        self.assert_adds(1)
+        with mock.patch.object(callbacks, "_PATIENCE_S", 0):
+            self.stopped(create)
 
     def test_send_robust_does_not_swallow_the_stop(self):
         paid = Signal()
