@@ -5,7 +5,8 @@ Its command travels under a session whose name is made of the method, the path a
 cluster keeps the reply until the session expires: 10 minutes after it was executed. The query is no
 part of the name: it says how something is done, and not what, so that a client that repeats its
 request with a longer `wait` does not get a second message. The path is compared as it is read: a
-proxy may write %7E for ~.
+proxy may write %7E for ~. Neither is the body, so a stored reply may belong to a different request;
+client/calls/checkedforms.py detects that as far as a reply can show it.
 
 Rules: commands go on when their clients hang up. A second request with the same key joins the first
 one. A key of which this process has seen a reply is only asked for from then on: where the session
@@ -27,6 +28,7 @@ from urllib.parse import quote_from_bytes, unquote_to_bytes
 from raftnet.client.aio import shardmap
 from raftnet.client.aio.client import AsyncClient
 from raftnet.client.aio.idempotent import FirstShard, IdempotentClient, send_idempotent
+from raftnet.client.calls.checkedforms import checked_form, plain_reply
 from raftnet.client.calls.steps import OPERATION_AT, Command, result_of
 from raftnet.client.core.clocks import clock, session_clock
 from raftnet.errors import (
@@ -57,6 +59,8 @@ _FULL_RETRY_S = 10
 _GONE = ("this Idempotency-Key was used before, and its response is no longer stored (responses "
          "expire after 10 minutes): check whether that request took effect, and use a new key for "
          "a new request")
+_REUSED = ("this Idempotency-Key was used for a different request to this path, so this request "
+           "was not executed: send it with a new key")
 
 
 def read_key(text: str) -> str:
@@ -116,13 +120,12 @@ class Idempotency:
         """What the command gives, or gave when it was executed."""
         task = self._under_way.get(session)
         if task is None:
-            task = self._begin(session, command)
+            task = self._begin(session, command._replace(command=checked_form(command.command)))
         reply = await asyncio.shield(task)
         try:
-            return result_of(command, reply)
+            return result_of(command, plain_reply(command.command, reply))
         except MalformedError as error:
-            raise Problem(422, "this Idempotency-Key was used for a different request to this "
-                          "path: use a new key") from error
+            raise Problem(422, _REUSED) from error
 
     def _begin(self, session: bytes, command: Command[Any]) -> "asyncio.Task[Reply]":
         size, subjects = len(command.command), subjects_of(command.command[OPERATION_AT:])

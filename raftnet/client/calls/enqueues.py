@@ -4,7 +4,7 @@ import functools
 from collections.abc import Callable, Iterable, Sequence
 
 from raftnet.client.calls.steps import OPERATION_AT, Command, Steps, read_id
-from raftnet.client.calls.transactions import check_dedup_ids, check_priority
+from raftnet.client.calls.transactions import check_dedup_ids, check_priority, read_enqueued
 from raftnet.client.core.session import enqueue_encoder
 from raftnet.client.values.checks import (
     bounded_milliseconds,
@@ -16,8 +16,7 @@ from raftnet.client.values.checks import (
 from raftnet.client.values.messages import Enqueued, read_ids
 from raftnet.client.values.options import Delay, Tag, fixed_delay
 from raftnet.client.values.times import Time
-from raftnet.errors import MalformedError
-from raftnet.wire import commands, jobs, queuecommands, queueresults
+from raftnet.wire import commands, jobs, queuecommands
 from raftnet.wire.operations import Operation
 
 _encoder = functools.lru_cache(enqueue_encoder)     # calls in a loop repeat the queue
@@ -33,7 +32,8 @@ def enqueue(queue: bytes, message: str | bytes, priority: int, delay_s: Delay, t
     command = encode_enqueue(queue, [data], priority, delay_s, ttl_s, ids, group, keep_s)
     marked = (encode_enqueue(queue, [data], priority, fixed, ttl_s, ids, group, keep_s)
               if fixed else None)
-    return Command(command, lambda _, payload: _read_enqueued(payload, 1)[0], marked=marked)
+    return Command(command, lambda status, payload: read_enqueued(1, status, payload)[0],
+                   marked=marked)
 
 
 def enqueue_batch(queue: bytes, messages: Iterable[str | bytes], priority: int, delay_s: Delay,
@@ -48,7 +48,7 @@ def enqueue_batch(queue: bytes, messages: Iterable[str | bytes], priority: int, 
     marked = encode_enqueue(queue, messages, priority, fixed, *options) if fixed else None
     if command[OPERATION_AT] == Operation.ENQUEUE:
         return (yield Command(command, lambda _, payload: Enqueued([], read_ids(payload, count))))
-    return (yield Command(command, lambda _, payload: _read_enqueued(payload, count), 0.0, marked))
+    return (yield Command(command, functools.partial(read_enqueued, count), 0.0, marked))
 
 
 def encode_enqueue(queue: bytes, messages: Iterable[str | bytes], priority: int = 0,
@@ -93,10 +93,3 @@ def _is_plain(priority: int, delay_s: Delay, ttl_s: Time) -> bool:
     delay_ms, ttl_ms = milliseconds(delay_s, "delay_s"), milliseconds(ttl_s, "ttl_s")
     # A due time that has passed keeps the form of its command, whose reply a resumed call reads.
     return not (check_priority(priority) or delay_ms or ttl_ms or fixed_delay(delay_s))
-
-
-def _read_enqueued(payload: bytes, count: int) -> Enqueued:
-    found = Enqueued(queueresults.decode_enqueue_with_result(payload))
-    if len(found) != count:
-        raise MalformedError(f"the reply has {len(found)} ids for {count} messages")
-    return found

@@ -145,10 +145,11 @@ def _enqueue(queue, messages=None, priority=0, delay=0, ttl=0, dedup=None, json=
     arguments = (queue_name(queue), data, check_priority(priority),
                  bounded_milliseconds(delay, "delay", "delay_ms_max"),
                  bounded_milliseconds(ttl, "ttl", "ttl_ms_max"), check_dedup_ids(dedup, len(data)))
+    read = partial(read_enqueued, len(data))
     if not is_send:
-        return queuecommands.encode_enqueue_with(*arguments), _read_enqueued
+        return queuecommands.encode_enqueue_with(*arguments), read
     keep_ms = bounded_milliseconds(keep or 0, "keep", "ttl_ms_max")
-    return jobs.encode_send(jobs.Send(*arguments, group_name(group), keep_ms)), _read_enqueued
+    return jobs.encode_send(jobs.Send(*arguments, group_name(group), keep_ms)), read
 
 
 def check_priority(priority: int) -> int:
@@ -169,8 +170,12 @@ def check_dedup_ids(dedup: Sequence | None, count: int) -> list[bytes] | None:
     return [short_text(tag_text(one, "dedup"), "dedup") for one in dedup]
 
 
-def _read_enqueued(_: int, result: bytes) -> Enqueued:
-    return Enqueued(queueresults.decode_enqueue_with_result(result))
+def read_enqueued(count: int, _: int, result: bytes) -> Enqueued:
+    """Decode the result of an ENQUEUE_WITH or SEND of `count` messages."""
+    found = Enqueued(queueresults.decode_enqueue_with_result(result))
+    if len(found) != count:
+        raise MalformedError(f"the reply has {len(found)} ids for {count} messages")
+    return found
 
 
 def _dequeue(queue, count=1) -> tuple[bytes, Reader]:
@@ -197,8 +202,8 @@ def _lease(queue, seconds, count=1, consumer="") -> tuple[bytes, Reader]:
 
 def _ack(receipts, result=None) -> tuple[bytes, Reader]:
     if result is not None:
-        return encode_ack_with(receipts, result), _read_outcomes
-    return queuecommands.encode_ack(_receipts(receipts)), _read_outcomes
+        return encode_ack_with(receipts, result), partial(_read_outcomes, 1)
+    return _by_receipts(queuecommands.encode_ack, receipts)
 
 
 def encode_ack_with(receipts: Receipts, result: object) -> bytes:
@@ -214,22 +219,27 @@ def encode_ack_with(receipts: Receipts, result: object) -> bytes:
 
 def _nack(receipts, delay=0, reason="") -> tuple[bytes, Reader]:
     delay_ms = None if delay == "backoff" else bounded_milliseconds(delay, "delay", "delay_ms_max")
-    return queuecommands.encode_nack(_receipts(receipts), delay_ms,
-                                     reason_text(reason)), _read_outcomes
+    return _by_receipts(queuecommands.encode_nack, receipts, delay_ms, reason_text(reason))
 
 
 def _release(receipts, delay=0) -> tuple[bytes, Reader]:
     delay_ms = bounded_milliseconds(delay, "delay", "delay_ms_max")
-    return queuecommands.encode_release(_receipts(receipts), delay_ms), _read_outcomes
+    return _by_receipts(queuecommands.encode_release, receipts, delay_ms)
 
 
 def _reject(receipts, reason="") -> tuple[bytes, Reader]:
-    return queuecommands.encode_reject(_receipts(receipts), reason_text(reason)), _read_outcomes
+    return _by_receipts(queuecommands.encode_reject, receipts, reason_text(reason))
 
 
 def _extend(receipts, seconds) -> tuple[bytes, Reader]:
     lease_ms = bounded_milliseconds(seconds, "seconds", "lease_ms_max")
-    return queuecommands.encode_extend(_receipts(receipts), lease_ms), _read_outcomes
+    return _by_receipts(queuecommands.encode_extend, receipts, lease_ms)
+
+
+def _by_receipts(encode: Callable[..., bytes], receipts: Receipts,
+                 *arguments: object) -> tuple[bytes, Reader]:
+    found = _receipts(receipts)
+    return encode(found, *arguments), partial(_read_outcomes, len(found))
 
 
 def _receipts(receipts) -> list[tuple[int, int]]:
@@ -241,8 +251,11 @@ def _receipts(receipts) -> list[tuple[int, int]]:
     return found
 
 
-def _read_outcomes(_: int, result: bytes) -> tuple[Outcome, ...]:
-    return tuple(map(Outcome, queueresults.decode_outcomes_result(result)))
+def _read_outcomes(count: int, _: int, result: bytes) -> tuple[Outcome, ...]:
+    found = queueresults.decode_outcomes_result(result)
+    if len(found) != count:
+        raise MalformedError(f"the reply has {len(found)} outcomes for {count} receipts")
+    return tuple(map(Outcome, found))
 
 
 def _put(key, value=None, ttl=0, json=...) -> tuple[bytes, Reader]:

@@ -22,7 +22,7 @@ from raftnet.web.api.call import Call
 from raftnet.web.api.delivery import LEASE_S, Delivery
 from raftnet.web.api.envelopes import strip_envelopes
 from raftnet.web.api.parameters import COUNT, SECONDS, SHORT, WAIT, seconds, short, time
-from raftnet.web.api.routes import IDEMPOTENCY_KEY, Answer, Parameter, Route
+from raftnet.web.api.routes import IDEMPOTENCY_KEY, KEY_REUSED, Answer, Parameter, Route
 from raftnet.web.api.schemas import ANY_BYTES, as_json, listed
 from raftnet.web.http.messages import Problem, Response
 from raftnet.web.http.room import RETRY
@@ -95,6 +95,9 @@ def _answer(call: Call, messages: list[Any], is_taken: bool = False) -> Response
         headers["Receipt"] = ",".join([message.receipt for message in messages])
     if call.wants_json or call.given.get("count", 1) > 1:
         return answers.messages(messages, _taken_object if is_taken else leased_object, headers)
+    if len(messages) > 1:
+        raise Problem(422, f"this Idempotency-Key was used for a request that got {len(messages)} "
+                      f"messages: add count={len(messages)} to get them again, or use a new key")
     return answers.value(messages[0].data, headers)
 
 
@@ -165,13 +168,14 @@ _REASON = Parameter("reason", reason_text,
 ROUTES = (
     Route("POST", "/queues/{queue}/take", take, "dequeue the next message",
           {200: Answer("the message, with its id in the header `Message-Id`", ANY_BYTES | as_json(
-              listed("Message")), ("Message-Id", "Group")), 204: "no message is ready"},
+              listed("Message")), ("Message-Id", "Group")),
+           204: "no message is ready", 422: KEY_REUSED},
           (WAIT, COUNT), _KEY, takes=True),
     Route("POST", "/queues/{queue}/lease", lease,
           "lease the next message; it is redelivered unless it is acknowledged in time",
           {200: Answer("the message, with its receipt in the header `Receipt`", ANY_BYTES | as_json(
               listed("LeasedMessage")), ("Receipt", "Message-Id", "Group")),
-           204: "no message is ready"},
+           204: "no message is ready", 422: KEY_REUSED},
           (SECONDS, WAIT, COUNT,
            Parameter("consumer", short,
                      "name of the consumer, shown in lists of leases", SHORT)), _KEY),

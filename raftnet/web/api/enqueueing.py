@@ -36,7 +36,7 @@ from raftnet.web.api.parameters import (
     time,
 )
 from raftnet.web.api.problems import problem_of
-from raftnet.web.api.routes import IDEMPOTENCY_KEY, Answer, Parameter, Route
+from raftnet.web.api.routes import IDEMPOTENCY_KEY, KEY_REUSED, Answer, Parameter, Route
 from raftnet.web.api.schemas import LINES, as_json, ref
 from raftnet.web.http.messages import TEXT, Problem, Response
 from raftnet.wire.commands import Status
@@ -200,7 +200,8 @@ ROUTES = (
           {201: Answer("the id of the new message", LINES | as_json(ref("Enqueued"))),
            200: Answer("duplicate, not enqueued: the id of the earlier message with the same "
                        "`dedup`",
-                       LINES | as_json(ref("Enqueued")))},
+                       LINES | as_json(ref("Enqueued"))),
+           422: KEY_REUSED},
           (PRIORITY, DELAY, TTL, GROUP,
            Parameter("keep", time("ttl_ms_max"), "store the job's result, and keep it for this "
                      "long after the job has ended", seconds("ttl_ms_max")),

@@ -10,7 +10,7 @@ from raftnet.web.api import answers, cors
 from raftnet.web.api.bodies import JSON_BYTES_MAX, SHORT_BYTES, read_document
 from raftnet.web.api.call import Call
 from raftnet.web.api.envelopes import strip_envelopes
-from raftnet.web.api.routes import IDEMPOTENCY_KEY, Answer, Route
+from raftnet.web.api.routes import IDEMPOTENCY_KEY, KEY_REUSED, Answer, Route
 from raftnet.web.api.schemas import as_json, listed, ref
 from raftnet.web.http.messages import Problem, Response
 from raftnet.wire.kvcommands import KvItem
@@ -62,7 +62,8 @@ def _data_bytes(outcome: Any) -> int:
 ROUTES = (
     Route("POST", "/execute", execute, "run a transaction",
           {200: Answer("a result for each operation", as_json(listed("Result"))),
-           409: "nothing was changed, because a condition failed or an operation was refused"},
+           409: "nothing was changed, because a condition failed or an operation was refused",
+           422: f"{KEY_REUSED}, or a queue would be its own dead-letter queue"},
           body='the operations as JSON, such as [{"enqueue": "jobs", "messages": ["x"]}]',
           body_bytes_max=JSON_BYTES_MAX, body_schema=ref("Execute"),
           headers=(IDEMPOTENCY_KEY,)),

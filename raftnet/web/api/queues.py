@@ -30,7 +30,7 @@ from raftnet.web.api.parameters import (
     numbers,
     short,
 )
-from raftnet.web.api.routes import IDEMPOTENCY_KEY, Answer, Parameter, Route
+from raftnet.web.api.routes import IDEMPOTENCY_KEY, KEY_REUSED, Answer, Parameter, Route
 from raftnet.web.api.schemas import LINES, as_json, listed, ref
 from raftnet.web.http.messages import JSON, TEXT, Problem, Response
 from raftnet.wire.queuecommands import Setting
@@ -174,7 +174,8 @@ ROUTES = (
                      f"without removing them ({_PEEKED} if no number is given)",
                      numbers("dequeue_count_max")),)),
     Route("PUT", "/queues/{queue}", configure_queue, "change a queue's settings",
-          {200: Answer("the changed settings", as_json(ref("Settings")))},
+          {200: Answer("the changed settings", as_json(ref("Settings"))),
+           422: f"{KEY_REUSED}, or the queue would be its own dead-letter queue"},
           body='the settings as JSON, such as {"max_messages": 1000, "ttl": "5m"}',
           body_bytes_max=JSON_BYTES_MAX,
           body_schema=ref("GivenSettings"), headers=(IDEMPOTENCY_KEY,)),

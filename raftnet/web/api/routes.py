@@ -18,6 +18,7 @@ from raftnet.web.http.messages import Problem, Request, Response
 
 Schema = Mapping[str, object]           # a JSON Schema for OpenAPI; never modified
 IDEMPOTENCY_KEY = "Idempotency-Key"     # for routes that send a single command
+KEY_REUSED = "not executed: the Idempotency-Key was used for a different request"     # status 422
 _PART = re.compile(r"\{(\w+)(\*?)\}")
 
 
