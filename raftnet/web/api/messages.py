@@ -28,6 +28,7 @@ from raftnet.web.api.call import Call
 from raftnet.web.api.envelopes import strip_envelopes, without_envelope
 from raftnet.web.api.parameters import (
     DELAY,
+    GROUP,
     IDS,
     SHORT,
     flag,
@@ -69,14 +70,15 @@ async def list_messages(call: Call) -> Response:
     source = dead if dead is not None and state == _DEAD else queue
     now_ms, page = await _page(source, given.get("limit", _LISTED),
                                "ready" if state == _DEAD else state, given.get("find"),
-                               given.get("after") or None)
+                               given.get("after") or None, given.get("group"))
     counted = page if source is queue else (await _inspect(queue, 1, preview=1))[1]
     summary = text_object("queue", to_bytes(source.name)) | {
         "counts": counted.by_state | {
             _DEAD: None if dead is None else (await dead.size()).messages},
         "after": page.after}
     # A link with only a query also works behind a proxy that adds a prefix to the path.
-    link = {"Link": f'<?{urlencode(given | {"after": page.after})}>; rel="next"'}
+    query = urlencode(given | {"after": page.after}, errors="surrogateescape")
+    link = {"Link": f'<?{query}>; rel="next"'}
     return answers.stored(
         lambda: summary | {"messages": [_listed_object(message, now_ms, state == _DEAD)
                                         for message in page]},
@@ -126,12 +128,12 @@ async def peek(queue: AsyncQueue, count: int) -> Response:
 
 
 async def _page(queue: AsyncQueue, limit: int, state: str, find: bytes | None = None,
-                after: str | None = None) -> tuple[int, MessagePage]:
+                after: str | None = None, group: str | None = None) -> tuple[int, MessagePage]:
     """Return the cluster's time and up to `limit` messages, with bounded work and memory."""
     found, body_bytes = MessagePage(), 0
     for _ in range(_REQUESTS_MAX):
         now_ms, page = await _inspect(queue, limit - len(found), state=state, find=find,
-                                      after=after)
+                                      after=after, group=group)
         found += page
         found.counts, found.waiting, found.after = page.counts, page.waiting, page.after
         after = page.after
@@ -294,6 +296,7 @@ ROUTES = (
                      "(default: all, which does not include dead)", {"enum": list(_STATES)}),
            Parameter("find", short, "only messages with this text in their body or in a failure "
                      "reason; the case of ASCII letters is ignored", SHORT),
+           GROUP._replace(text="only messages of this group"),
            Parameter("after", str, "continue after this cursor or message id"),
            Parameter("limit", number("shown_count_max"),
                      f"maximum number of messages (default: {_LISTED})",

@@ -57,6 +57,27 @@ class MessagesCase(ApiCase):
         return {message.id: message.state for message in page}
 
 
+class GroupTest(MessagesCase):
+    async def test_only_the_messages_of_the_group_are_listed(self):
+        groups, ids = ("ada", "b/ \udcff&", None), {}
+        for group in groups * 3:
+            ids.setdefault(group, []).append(await self.queue.enqueue(repr(group), group=group))
+        for group in groups[:2]:
+            query = f"group={quote(group, errors='surrogateescape')}"
+            first, *behind = ids[group]
+            self.assertEqual(sum(await self.pages(f"{query}&limit=1"), []), [first, *behind])
+            self.assertEqual(await self.pages(f"{query}&state=behind"), [behind])
+        self.assertEqual(await self.pages("group=ada&find=none"), [[]])
+        self.assertEqual(await self.pages("group=nobody"), [[]])
+        self.assertIn("group: the value is empty",
+                      (await self.get(f"{self.path}/messages?group=")).detail)
+
+    async def test_dead_letters_of_a_group(self):
+        ids = [await self.queue.enqueue("x", group=group) for group in ("ada", "bob")]
+        await self.client.reject(await self.queue.lease(600, 2))
+        self.assertEqual(await self.pages("state=dead&group=bob"), [ids[1:]])
+
+
 class ChangeTest(MessagesCase):
     async def test_cancel_running(self):
         a, b = await self.queue.enqueue_batch(["a", "b"])
