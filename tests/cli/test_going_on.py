@@ -105,6 +105,18 @@ class Lines(GoingOn):
         self.assertEqual(self.go_on(err, self.given)[0], 0)
         self.assertEqual(self.cluster.messages(), self.lines)
 
+    def test_other_lines_are_not_confirmed_in_the_place_of_open_ones(self):
+        self.leader.script += [fakenode.SILENT_AFTER] * 99
+        err = self.run_words("--timeout", "0.1", "enqueue", "-", given=b"a\nb\n")[2]
+        self.leader.script.clear()
+        self.assertIn("lines 1 to 2 were possibly enqueued", err)
+        for given in (b"a\nx\n", b"x\ny\nz\n", b"a\n"):
+            status, out, told = self.go_on(err, given)
+            self.assertEqual((status, out), (2, ""), told)
+            self.assertIn("--resume", told)
+        self.assertEqual(self.go_on(err, b"a\nb\nc\n"), (0, "1\n2\n3\n", ""))
+        self.assertEqual(self.cluster.messages(), [b"a", b"b", b"c"])
+
     def test_refused_and_too_long_lines_keep_their_places(self):
         self.run_words("configure", "-q", "G", "--max-bytes", "9000")
         lines = [b"x" * 9_001 if number % 700 == 0 else b"" for number in range(1, 3_501)]
@@ -156,7 +168,8 @@ class Lines(GoingOn):
             time.sleep(0.005)
 
     def test_places_as_text(self):
-        for place in (LinePlace(5), LinePlace(5, 0xab), LinePlace(7, 1, b"s" * 16, 3, 9, 5)):
+        for place in (LinePlace(5), LinePlace(5, 0xab), LinePlace(7, 1, b"s" * 16, 3, 9, 5),
+                      LinePlace(7, 1, b"s" * 16, 3, 9, 5, 0)):
             self.assertEqual(parse_line_place(str(place)), place)
         for text in ("0", "5:", "5:xyz", "5:0000000g", "5:00000001:00", "1:" * 5 + "1", "9" * 16):
             self.assertEqual(self.run_words("enqueue", "-", "--resume", text)[0], 2, text)

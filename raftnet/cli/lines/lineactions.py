@@ -11,6 +11,7 @@ import sys
 from collections import deque
 from collections.abc import Iterator
 from dataclasses import replace
+from itertools import islice
 from zlib import crc32
 
 from raftnet.cli.exitstatus import DONE, INTERRUPTED, REFUSED
@@ -31,6 +32,8 @@ from raftnet.errors import MalformedError, NoAnswerError, RefusedError
 IDS_HELD_MAX = 1_000            # until they are printed
 _END = object()
 _GRACE_S = 3.0                  # after Ctrl-C, for the answers to what was sent
+_DIFFERS = ("--resume: the input or the options differ from those of the earlier command; nothing "
+            "was sent")
 
 Outcome = int | RefusedError    # of a line: the id of its message, or why there is none
 
@@ -184,13 +187,27 @@ class _Lines:
             raise MalformedError(f"--resume: this input has {self._read} lines, but the earlier "
                                  f"command processed {last}; pass the same input")
         if self._earlier.check not in (None, self._check):
-            raise MalformedError("--resume: the input or the options differ from those of the "
-                                 "earlier command; nothing was sent")
+            raise MalformedError(_DIFFERS)
         self._known_check = self._check
+
+    def _read_open(self, given: Iterator[bytes | None]) -> list[bytes]:
+        """Read the lines whose outcome it left open, and check that they are the same: a stored
+        reply would confirm any others too. The list is short if the input ends early."""
+        place = self._earlier
+        lines = list(islice((line for line in given if line is not None), place.count))
+        if len(lines) == place.count and self._check != place.open_check:
+            raise MalformedError(_DIFFERS)
+        return lines
 
     def _ask_for_earlier(self, given: Iterator[bytes | None]) -> None:
         """Learn what became of the lines whose outcome it left open, and enqueue those that were
         not: a request at a time, as each says how many lines the next one is behind."""
+        if self._earlier.open_check is not None:
+            lines = self._read_open(given)
+            if len(lines) < self._earlier.count:
+                self._check_more_came()
+                return
+            given = iter(lines)
         waiting: deque[bytes] = deque()
         while self._earlier.session:
             place = self._earlier
@@ -221,7 +238,7 @@ class _Lines:
             left = place.count - len(outcomes)
             self._earlier = LinePlace(
                 self._known + 1, self._known_check, place.session, place.sequence + len(outcomes),
-                left).sent_now() if left > 0 else LinePlace()
+                left, open_check=place.open_check).sent_now() if left > 0 else LinePlace()
 
     def _check_more_came(self) -> None:
         if not self._interrupts.count and self._unread is None:
@@ -280,7 +297,8 @@ class _Lines:
         if open_lines is None:
             return place
         return replace(place, session=open_lines.session, sequence=open_lines.sequence,
-                       count=open_lines.messages).sent_now()
+                       count=open_lines.messages,
+                       open_check=self._checks[open_lines.messages - 1]).sent_now()
 
     def _say_how_to_go_on(self, place: LinePlace) -> None:
         """In the last line, unless that cannot be, or is to begin anew, or somebody types."""

@@ -2,9 +2,10 @@
 
     5001                    earlier lines are finished; the others are certainly not enqueued
     5001:CHECK              the same, with a checksum of the options and the earlier lines
-    5001:CHECK:SESSION:SEQUENCE:COUNT:MINUTE
+    5001:CHECK:SESSION:SEQUENCE:COUNT:MINUTE:OPEN_CHECK
                             COUNT lines from there on may have been enqueued: they were sent in
-                            SESSION, one command each, numbered from SEQUENCE
+                            SESSION, one command each, numbered from SEQUENCE. OPEN_CHECK is the
+                            checksum that includes them; tokens of earlier versions lack it
 
 MINUTE is wall-clock time. A session idle for longer than LATE_S may have expired. The request then
 only asks for the outcome, so nothing is enqueued twice (protocol.md, Asking for an outcome later).
@@ -35,6 +36,7 @@ class LinePlace:
     sequence: int = 0
     count: int = 0
     minute: int = 0
+    open_check: int | None = None
 
     @property
     def late(self) -> bool:
@@ -51,6 +53,8 @@ class LinePlace:
             text += f":{self.check:0{_CHECK_DIGITS}x}"
         if self.session:
             text += f":{self.session.hex()}:{self.sequence}:{self.count}:{self.minute}"
+        if self.open_check is not None:
+            text += f":{self.open_check:0{_CHECK_DIGITS}x}"
         return text
 
 
@@ -67,22 +71,28 @@ def parse_line_place(text: str) -> LinePlace:
     """Parse the output of str(LinePlace); raise ArgumentTypeError if it is invalid."""
     parts = text.split(":")
     try:
-        if len(parts) not in (1, 2, 6):
+        if len(parts) not in (1, 2, 6, 7):
             raise ValueError
         line = _number(parts[0])
-        check = int(parts[1], 16) if len(parts) > 1 and len(parts[1]) == _CHECK_DIGITS else None
-        if check is None and len(parts) > 1:
-            raise ValueError
+        check = _checksum(parts[1]) if len(parts) > 1 else None
         if len(parts) < 6:
             return LinePlace(line, check)
         session = bytes.fromhex(parts[2])
         if len(session) != SESSION_BYTES or session in (NO_SESSION, INTERNAL_SESSION):
             raise ValueError
-        return LinePlace(line, check, session, *map(_number, parts[3:]))
+        sequence, count, minute = map(_number, parts[3:6])
+        open_check = _checksum(parts[6]) if len(parts) > 6 else None
+        return LinePlace(line, check, session, sequence, count, minute, open_check)
     except ValueError:
         raise argparse.ArgumentTypeError(
             "expected the token that the interrupted command printed, or the number of the first "
             f"line to enqueue, got {shown(text)}") from None
+
+
+def _checksum(text: str) -> int:
+    if len(text) != _CHECK_DIGITS:
+        raise ValueError
+    return int(text, 16)
 
 
 def _number(text: str) -> int:
