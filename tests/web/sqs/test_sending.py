@@ -269,6 +269,15 @@ class StandardTest(MessageCase):
                              sent)
             self.assertEqual(await self.drain(), ["b", "b", "c"])
 
+    async def test_a_reused_invocation_id_gets_only_ids_of_the_same_bodies(self):
+        bodies = {}
+        for texts in ("ab", "a", "abcd", "xb"):
+            sent = await self.batch("SendMessageBatch", entries(*texts), invocation="i")
+            self.assertEqual(len(sent["Successful"]), len(texts))
+            for entry, text in zip(sent["Successful"], texts):
+                self.assertEqual(bodies.setdefault(entry["MessageId"], text), text)
+        self.assertEqual(await self.drain(), list(bodies.values()))
+
     async def test_a_retry_after_an_unknown_outcome_adds_nothing(self):
         await self.send("first")
         self.node.script.append(fakenode.SILENT_AFTER)
