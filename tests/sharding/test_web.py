@@ -57,6 +57,16 @@ class WebTest(SqsCase):
         self.assertEqual([each.id for each in await self.client.queue("once").peek(9)],
                          [int(first.body)])
 
+    async def test_a_reused_idempotency_key_is_refused_after_a_move(self):
+        put, enqueue = '[{"put": "own/k", "value": "v"}]', '[{"enqueue": "own", "json": [1]}]'
+        await self.put_on(1, b"own")
+        first = await self.post("/execute", put, idempotency_key="k")
+        await self.put_on(2, b"own")
+        self.use_new_process(2)
+        self.assertEqual((await self.post("/execute", enqueue, idempotency_key="k")).status, 422)
+        again = await self.post("/execute", put, idempotency_key="k")
+        self.assertEqual((again.status, again.body), (200, first.body))
+
     async def test_a_fifo_queue_across_a_move(self):
         async def send(body):
             return await self.sqs("SendMessage", "o.fifo", MessageBody=body, MessageGroupId="g",

@@ -25,7 +25,7 @@ from raftnet.wire.requests import REQUEST_HEAD_BYTES, Reply
 
 _COMMAND_BYTES_MAX = WireConfig().request_bytes_max - REQUEST_HEAD_BYTES
 _OPERATIONS_MAX = MachineConfig().execute_operations_max
-_CHANGE_KEYS = Operation.KV_PUT, Operation.KV_DELETE
+_CHANGE_KEYS = select(lambda row: row.memory in (Memory.PUTS, Memory.DELETES))
 _FILL_REPLY = select(lambda row: row.memory is Memory.TAKES)    # so a DESCRIBE might not fit
 _COUNT = struct.Struct(">I")
 _COUNT_AND_FIRST_ID = struct.Struct(">IQ")
@@ -77,10 +77,12 @@ def _first_id(enqueue: bytes, payload: bytes) -> bytes:
         return payload
     _, offset = take_name(enqueue)
     (count,), _ = take(_COUNT, enqueue, offset)
-    (_, first_id), _ = take(_COUNT_AND_FIRST_ID, payload, 0)
-    ids = range(first_id, first_id + count)
-    if queueresults.decode_enqueue_with_result(payload) != [(each, False) for each in ids]:
-        raise MalformedError(f"the reply does not have the ids of {count} new messages")
+    (stored_count, first_id), _ = take(_COUNT_AND_FIRST_ID, payload, 0)
+    if stored_count != count:
+        raise MalformedError(f"the reply has {stored_count} ids for {count} messages")
+    ids = list(range(first_id, first_id + count))
+    if payload != queueresults.encode_enqueue_with_result(ids, duplicates=[False] * count):
+        raise MalformedError("the reply does not list new messages")
     return commands.encode_enqueue_result(first_id)
 
 

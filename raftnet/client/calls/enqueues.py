@@ -4,7 +4,11 @@ import functools
 from collections.abc import Callable, Iterable, Sequence
 
 from raftnet.client.calls.steps import OPERATION_AT, Command, Steps, read_id
-from raftnet.client.calls.transactions import check_dedup_ids, check_priority, read_enqueued
+from raftnet.client.calls.transactions import (
+    check_dedup_ids,
+    check_priority,
+    read_enqueued,
+)
 from raftnet.client.core.session import enqueue_encoder
 from raftnet.client.values.checks import (
     bounded_milliseconds,

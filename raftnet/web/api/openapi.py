@@ -41,8 +41,8 @@ _HEADERS: dict[str, tuple[str, Schema]] = {
     "Group": ("the message's group, percent-encoded; used if the query has no `group`",
               {"type": "string", "maxLength": WireConfig().queue_name_bytes_max}),
     _ONLY_NEW: ("set the key only if it does not exist", {"const": "*"}),
-    IDEMPOTENCY_KEY: ("a request that is retried with the same key is executed only once; use a "
-                      "new key for each new request, because not every difference is detected",
+    IDEMPOTENCY_KEY: (("a request that is retried with the same key is executed only once; use a "
+                       "new key for each new request, because not every difference is detected"),
                       {"type": "string", "maxLength": idempotency.KEY_CHARACTERS_MAX,
                        "pattern": f"^({idempotency.QUOTED.pattern}|{idempotency.PLAIN.pattern})$"}),
     "Last-Event-ID": ("resume after the event with this id",

@@ -65,7 +65,8 @@ class GroupTest(MessagesCase):
         for group in groups[:2]:
             query = f"group={quote(group, errors='surrogateescape')}"
             first, *behind = ids[group]
-            self.assertEqual(sum(await self.pages(f"{query}&limit=1"), []), [first, *behind])
+            pages = await self.pages(f"{query}&limit=1")
+            self.assertEqual([number for page in pages for number in page], [first, *behind])
             self.assertEqual(await self.pages(f"{query}&state=behind"), [behind])
         self.assertEqual(await self.pages("group=ada&find=none"), [[]])
         self.assertEqual(await self.pages("group=nobody"), [[]])

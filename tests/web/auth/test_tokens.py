@@ -176,6 +176,13 @@ class Routes(unittest.TestCase):
             self.assertEqual(answer.status, 204)
         self.assertEqual(WEB.root.queue("own.q.dead").size().messages, 1)
 
+    def test_a_prefix_allows_the_forms_of_requests_with_a_key(self):
+        token = WEB.token("keyed", "write", "keyed.")
+        steps = '[{"put": "keyed.k", "value": "v"}, {"enqueue": "keyed.q", "messages": ["x"]}]'
+        for request in (("POST", "/execute", steps), ("PUT", "/queues/keyed.q", '{"ttl": 900}')):
+            first, again = (WEB.ask(token, *request, idempotency_key="k") for _ in range(2))
+            self.assertEqual((first.status, again.status, again.body), (200, 200, first.body))
+
     def test_a_read_token_lists_messages_but_changes_none(self):
         token, queue = WEB.token("looking", "read", "look."), WEB.root.queue("look.q")
         number = queue.enqueue("seen", delay_s=3600)

@@ -274,8 +274,8 @@ class StandardTest(MessageCase):
         for texts in ("ab", "a", "abcd", "xb"):
             sent = await self.batch("SendMessageBatch", entries(*texts), invocation="i")
             self.assertEqual(len(sent["Successful"]), len(texts))
-            for entry, text in zip(sent["Successful"], texts):
-                self.assertEqual(bodies.setdefault(entry["MessageId"], text), text)
+            for entry, body in zip(sent["Successful"], texts):
+                self.assertEqual(bodies.setdefault(entry["MessageId"], body), body)
         self.assertEqual(await self.drain(), list(bodies.values()))
 
     async def test_a_retry_after_an_unknown_outcome_adds_nothing(self):
