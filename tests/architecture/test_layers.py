@@ -148,7 +148,8 @@ FLOORS = {
     "raftnet.tasks.delivery": _DELIVERY,
     "raftnet.tasks.running": _RUNNING,
     "raftnet.tasks.integrations": _RUNNING,
-    "raftnet.tasks.testing.memory": _CLIENT | _MACHINE,
+    "raftnet.tasks.testing.memory": {f"raftnet.tasks.testing.{name}" for name in (
+        "locks", "offline", "queues")} | _CLIENT | _MACHINE,
     "raftnet.celery": {"raftnet.celery"} | _CLIENT,
     "raftnet.report": _REPORT,
     "raftnet.cli": {"raftnet.cli", "raftnet.termination"} | _REPORT,

@@ -35,14 +35,13 @@ from raftnet.tasks.calls import Call, read_body
 from raftnet.tasks.connection import Connection
 from raftnet.tasks.delivery import oncommit
 from raftnet.tasks.running import builtin
-from raftnet.tasks.testing.memory import MemoryClient
+from raftnet.tasks.testing.memory import NO_LIMIT, MemoryClient
 from raftnet.tasks.workflows.checkpoints import TaskError
 from raftnet.wire.reservedkeys import JobKeys
 
 Result = TypeVar("Result")
 
 _LEASE_S = 60
-_NO_LIMIT = 0xFFFF_FFFF     # the largest number of messages that `inspect` can be asked for
 
 # The exceptions that end only a job. Any other, such as Ctrl-C or `pytest.fail`, ends the test.
 _JOB_EXCEPTIONS = (Exception, SystemExit, Cancelled, asyncio.CancelledError)
@@ -160,7 +159,7 @@ class TestCluster(Connection):
     def _all_messages(self) -> list[Listed]:
         messages: list[Listed] = []
         for queue, _ready_count in self.client.queues():
-            _now_ms, page = self.client.queue(queue).inspect(_NO_LIMIT, state="all")
+            _now_ms, page = self.client.queue(queue).inspect(NO_LIMIT, state="all")
             messages.extend(page)
         return messages
 
@@ -186,10 +185,10 @@ class TestCluster(Connection):
                 continue
 
             deadline_ms = memory.next_deadline_ms()
-            if deadline_ms is None or deadline_ms > end_ms:
-                memory.set_time(end_ms)
+            is_due = deadline_ms is not None and deadline_ms <= end_ms
+            if memory.time_ms >= end_ms and not is_due:
                 return
-            memory.set_time(deadline_ms)
+            memory.advance(end_ms)
 
     def _should_serve(self, queue: str) -> bool:
         """Return whether to run the jobs of a queue.

@@ -1,0 +1,31 @@
+"""The locks of a MemoryClient. They never wait, and are also renewed in virtual time."""
+
+from raftnet.client import Leadership, Lock, LockError, StateRefusedError
+from raftnet.config import MachineConfig
+
+_TTL_S_MAX = MachineConfig().ttl_ms_max / 1000
+
+
+class MemoryLock(Lock):
+    """A Lock that raises LockError instead of waiting for its owner."""
+
+    def renew_ahead(self, seconds: float) -> None:
+        """Keep the lock while this much virtual time passes."""
+        ttl_s = min(seconds + self._ttl_s, _TTL_S_MAX)
+        claim = self._claim
+        try:
+            self._client.kv_put(self._key, claim.owner, ttl_s, {"equals": claim.owner})
+        except StateRefusedError as error:
+            self._note_renewal(claim, error)
+
+    def _wait_until_free(self, end: float) -> bool:
+        if self._is_free(self._client.kv_get(self._key)):
+            return True
+        if self._wait_s == 0:
+            return False
+        raise LockError(f"the lock {self._name} is held by {self._holder}, and a test cannot wait "
+                        "for it: release it first, or pass wait_s=0")
+
+
+class MemoryLeadership(MemoryLock, Leadership):
+    """The same for Client.leadership."""
