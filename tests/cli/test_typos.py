@@ -44,6 +44,26 @@ class SlipsTest(CommandLineCase):
                 ("not “", "execute", '[{“size”: "q"}]')):
             self.refuse(words, *typed)
 
+    def test_options_of_other_commands(self):
+        for words, typed in (
+                ("use kv list PREFIX", "kv get --prefix a/"),
+                ("use kv list PREFIX", "kv get --prefix=a/"),
+                ("with a space, not =", "kv delete --prefix=a/"),
+                ("got 'a/' and 'b/'", "kv list a/ --prefix b/"),
+                ("watch prefix PREFIX", "watch --prefix a/"),
+                ("watch prefix PREFIX", "watch key a/ --prefix"),
+                ("watch key KEY", "watch --key a"),
+                ("watch queue QUEUE", "watch -q jobs"),
+                ("stats --prefix", "queues --prefix shop")):
+            self.refuse(words, *typed.split())
+
+    def test_kv_list_accepts_the_option_of_kv_delete(self):
+        self.run_words("kv", "put", "a/1", "x")
+        self.run_words("kv", "put", "b/1", "y")
+        for typed in ("a/", "--prefix a/", "--prefix=a/", "a/ --prefix"):
+            with self.subTest(typed):
+                self.assertEqual(self.run_words("kv", "list", *typed.split())[:2], (0, "a/1\tx\n"))
+
     def test_what_is_certain_is_done(self):
         for typed in (["enqueue", "-queue", "jobs", "a"], ["enqueue", "--queue", "jobs", "b"],
                       ["enqueue", "-q\u00a0jobs", "c"], ["enqueue", "-q", "jobs", "--", "–q"],

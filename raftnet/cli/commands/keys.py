@@ -18,6 +18,7 @@ from raftnet.client.values.checks import message_data, to_bytes
 from raftnet.client.values.units import seconds_text
 from raftnet.config import WireConfig
 from raftnet.errors import MalformedError, NoAnswerError, RefusedError, StateRefusedError
+from raftnet.input.quoting import shown
 from raftnet.report.jsonforms import item_object, key_object
 from raftnet.wire.commands import Status
 from raftnet.wire.kvcommands import NO_CONDITION, Condition, ConditionKind, KvItem
@@ -144,6 +145,8 @@ def delete(client: Client, arguments: argparse.Namespace, output: Output) -> int
     "the keys are sorted in byte order. Exits with status 3 if no key matches.",
     argument("prefix", metavar="PREFIX", nargs="?", default="",
              help="list only the keys that start with this prefix (default: all keys)"),
+    argument("--prefix", dest="prefix_option", metavar="PREFIX", nargs="?", default="", const="",
+             help="another way to pass PREFIX, as in kv delete"),
     argument("--verbose", action="store_true", help='print on stderr the log index to pass to '
              'watch --from, so that no change is missed; with --json, print an object with "index" '
              'and "keys"'),
@@ -151,7 +154,11 @@ def delete(client: Client, arguments: argparse.Namespace, output: Output) -> int
     examples=("kv list", "kv list session/"))
 def list_keys(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print keys and values in byte order."""
-    items = client.kv_list(to_bytes(arguments.prefix), arguments.local)
+    if arguments.prefix and arguments.prefix_option:
+        raise MalformedError(f"kv list takes one prefix, but got {shown(arguments.prefix)} and "
+                             f"{shown(arguments.prefix_option)}: remove one of them")
+    prefix = arguments.prefix or arguments.prefix_option
+    items = client.kv_list(to_bytes(prefix), arguments.local)
     first = list(itertools.islice(items, 1))
     index = client.read_index       # of the first page: a watch from there misses nothing
     listed = (output.json_list(f'{{"index": {index}, "keys": ', "}") if arguments.verbose

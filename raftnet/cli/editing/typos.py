@@ -28,6 +28,15 @@ _TIME_OPTIONS = ("--delay", "--ttl", "--keep", "--every")
 _TOKEN = r"[0-9a-f]{32}:\d+:[0-9a-f]{16}"
 _TOKEN_PIECES_MAX = 4
 _WATCHED = ("key", "prefix", "queue")
+# Options that other commands have, by the command that lacks them: what to write instead.
+_INSTEAD_OF_OPTION = {
+    "kv get": {"--prefix": "to read all keys with a prefix, use kv list PREFIX"},
+    "queues": {"--prefix": "to select queues by name, use stats --prefix TEXT",
+               "--find": "to select queues by name, use stats --find TEXT"},
+    "watch": {"--prefix": "write watch prefix PREFIX, without --prefix",
+              "--key": "write watch key KEY, without --key",
+              "--queue": "write watch queue QUEUE, without --queue",
+              "-q": "write watch queue QUEUE, without -q"}}
 
 
 def meant(words: list[str], parser: Callable[[], argparse.ArgumentParser]) -> list[str]:
@@ -126,7 +135,11 @@ def hint(message: str, words: list[str]) -> str:
     text = ""
     if not named.isprintable():
         return ""
-    if reason == "unrecognized arguments" and first[:1] not in ("", "-"):
+    if instead := _instead_of_option(command, words):
+        text = instead
+    elif reason == "argument --prefix" and named.startswith("ignored explicit argument"):
+        text = "separate --prefix and the prefix with a space, not ="
+    elif reason == "unrecognized arguments" and first[:1] not in ("", "-"):
         stray = catalog.load([command])[command].stray_word if command in catalog.NAMES else ""
         if any(word[:1] in _QUOTES for word in words):
             text = _PLAIN_QUOTES
@@ -157,3 +170,15 @@ def hint(message: str, words: list[str]) -> str:
     elif "' is not a command" in message and is_address(message.split("'")[1]):
         text = "separate addresses with commas, without spaces"
     return f" ({text})" if text else ""
+
+
+def _instead_of_option(command: str, words: list[str]) -> str:
+    """Return what to write instead of another command's option, or an empty string."""
+    if command == "kv" and "get" in words:
+        command = "kv get"
+    advice = _INSTEAD_OF_OPTION.get(command, {})
+    for word in words:
+        option = word.partition("=")[0]
+        if option in advice:
+            return advice[option]
+    return ""
