@@ -1,7 +1,7 @@
 """The records of a queue's history as JSON and sentences, for `inspect` and the dashboard."""
 
 from raftnet.client.calls.historysearch import Period
-from raftnet.client.values.history import Record
+from raftnet.client.values.history import MESSAGE_BYTES, Record
 from raftnet.report.jobtexts import Step
 from raftnet.report.jsonforms import Object, printable, text_object
 from raftnet.report.statusview import duration
@@ -53,6 +53,15 @@ def period_text(period: Period | None, now: float) -> str:
         return "is off or empty: to record finished jobs, run the pools with --history 7d"
     return (f"goes back {_age(period.start, now)}, and its newest job ended "
             f"{_age(period.end, now)} ago")
+
+
+def searched_text(find: str) -> str:
+    """Return what a search for this text can find, as the end of a sentence about a history."""
+    text = (f"covers only the first {MESSAGE_BYTES} bytes of each message, the task's name and the "
+            "start of the failure reason")
+    if find.isascii() and find.isdigit():
+        text += ", and finds a number only as a whole"
+    return text
 
 
 def _age(time: float, now: float) -> str:

@@ -6,6 +6,7 @@ With RAFTNET_PICTURES=FOLDER, it saves a screenshot of each view at two widths.
 import time
 import unittest
 
+from raftnet.client.values.history import MESSAGE_BYTES
 from tests.history import orders
 from tests.history.records import append, record
 from tests.oncall.cases import BrowserShopCase
@@ -14,6 +15,7 @@ from tests.web.page.browser import MISSING, PROGRAM, Browser
 from tests.web.page.whole import Whole
 
 MARKUP = "<img src=x onerror=alert(1)>"
+COVERED = f"A search of finished jobs covers only the first {MESSAGE_BYTES} bytes of each message"
 RECORDS = 100_000
 BATCH_RECORDS = 500
 
@@ -62,6 +64,7 @@ class HistoryTest(BrowserShopCase):
         self.shows(".matches ol", rf"^#{order.id} ship done in shop, .*\s+ship\(123\)$")
         took_s = time.monotonic() - began
         at_most(f"a search of {RECORDS:,} records in the dashboard", took_s, 3, "s")
+        self.shows(".matches", COVERED)
         self.check_layout("history-search")
         page.click(".matches a")
         self.shows(".job", r"This job is done.\s+Call\s+ship\(123\)\s+Outcome\s+done, after 1 att")
@@ -70,6 +73,7 @@ class HistoryTest(BrowserShopCase):
 
         self.search("order 66")
         self.shows(".matches", r"No job matches[^]*finished jobs in shop goes back \d+ (s|min)")
+        self.shows(".matches", COVERED)
         self.check_layout("history-nothing")
         page.run("location.hash = '#/queues/shop/jobs/999'")
         self.shows(".job", "has no record either; the queue's history goes back")

@@ -3,7 +3,7 @@
 import json
 import shlex
 
-from raftnet.client.values.history import Step
+from raftnet.client.values.history import MESSAGE_BYTES, Step
 from tests.history.records import NOW_MS, append, record
 from tests.history.test_storing import HistoryCase
 
@@ -47,6 +47,21 @@ class InspectTest(HistoryCase):
             status, _, err = self.inspect(*words)
             self.assertEqual(status, 3)
             self.assertRegex(err, "goes back 3 d.*, and its newest job ended 1 d.* ago")
+
+    def test_a_search_says_which_part_of_a_job_it_covers(self):
+        covered = f"covers only the first {MESSAGE_BYTES} bytes of each message, the task's name"
+        self.assertNotIn(covered, self.inspect("--find", "4711")[2])    # there is no history
+        append(self.client, [record(7, 4711), record(8, 4711)])
+        finished = ("--state", "finished")
+        for options in ((), finished, (*finished, "--json"), (*finished, "-n", "1")):
+            for text in ("4711", "987654", "Smith"):
+                with self.subTest(options=options, text=text):
+                    _, out, err = self.inspect(*options, "--find", text)
+                    self.assertEqual(err.count(covered), 1)
+                    self.assertEqual("a number only as a whole" in err, text.isdigit())
+                    self.assertNotIn(covered, out)
+        for options in (finished, ("--id", "9")):
+            self.assertNotIn(covered, self.inspect(*options)[2])
 
     def test_the_advised_commands_list_all_pages(self):
         append(self.client, [record(job_id) for job_id in range(1, 8)])

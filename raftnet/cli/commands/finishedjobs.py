@@ -12,7 +12,12 @@ from raftnet.client.calls.historysearch import Cursor, Found, Match, Query, sear
 from raftnet.client.client import Client
 from raftnet.client.running import perform
 from raftnet.errors import RaftnetError
-from raftnet.report.finishedjobs import period_text, record_object, step_rows
+from raftnet.report.finishedjobs import (
+    period_text,
+    record_object,
+    searched_text,
+    step_rows,
+)
 from raftnet.report.jsonforms import Object
 
 FINISHED = "finished"       # the value of --state
@@ -55,9 +60,9 @@ class FinishedJobs:
         output.read_at(arguments.local, self._client.read_index)
         if not count:
             self._say_period(found)
-            return NOTHING_THERE
+        self._say_what_was_searched(found)
         self._advise(after)
-        return DONE
+        return DONE if count else NOTHING_THERE
 
     def print_after_messages(self, print_lines: Callable[[list[str]], None],
                              explains_absence: bool) -> None:
@@ -72,6 +77,7 @@ class FinishedJobs:
             self._say_period(found)
         self._advise(found.after)
         print_lines([line.expandtabs() for line in self._lines(found)])
+        self._say_what_was_searched(found)
 
     def _search(self, limit: int, after: Cursor | None) -> Found:
         arguments = self._arguments
@@ -91,6 +97,12 @@ class FinishedJobs:
         period = period_text(found.period, time.time())
         self._output.say(f"no finished job found; the history of queue {self._arguments.queue!r} "
                          f"{period}")
+
+    def _say_what_was_searched(self, found: Found) -> None:
+        """Say that a text may have been missed, because a record has only a part of its job."""
+        has_history = found.matches or found.period is not None
+        if self._query.find and has_history:
+            self._output.say(f"a search of finished jobs {searched_text(self._query.find)}")
 
     def _advise(self, after: Cursor | None) -> None:
         """End the output with the command for the next page, if there is one."""

@@ -33,6 +33,7 @@ from raftnet.client.calls.messages import STATES, cursor_of
 from raftnet.client.client import Client
 from raftnet.client.running import perform
 from raftnet.client.values.checks import COUNT_MAX, to_bytes
+from raftnet.client.values.history import MESSAGE_BYTES
 from raftnet.client.values.timelines import excerpt
 from raftnet.client.values.tracebacks import candidates
 from raftnet.config import MachineConfig
@@ -60,7 +61,8 @@ _OPTIONS = (
              help="list only the messages of this group"),
     argument("--find", metavar="TEXT", type=kinds.search_text,
              help="list only messages with this text in their body or in a failure reason; the "
-             "case of ASCII letters is ignored"),
+             "case of ASCII letters is ignored; for finished jobs, only the first "
+             f"{MESSAGE_BYTES} bytes of the body are searched"),
     one_of(argument("--id", metavar="ID", type=kinds.message_id,
                     help="show only this message, even if it has become a dead letter; also show "
                     "a workflow's steps, an example traceback, or the result and record of a "

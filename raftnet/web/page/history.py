@@ -4,8 +4,13 @@ import time
 
 from raftnet.client.calls.historysearch import Cursor, Found, Query, search
 from raftnet.client.running import perform
-from raftnet.client.values.history import Record
-from raftnet.report.finishedjobs import as_bytes, period_text, record_object
+from raftnet.client.values.history import MESSAGE_BYTES, Record
+from raftnet.report.finishedjobs import (
+    as_bytes,
+    period_text,
+    record_object,
+    searched_text,
+)
 from raftnet.report.jsonforms import Object
 from raftnet.report.storedcalls import stored_call
 from raftnet.web.api import answers
@@ -32,6 +37,9 @@ async def list_finished(call: Call) -> Response:
         document["after"] = str(found.after)
     elif found.period is not None:
         document["period"] = period_text(found.period, time.time())
+    has_history = found.after is not None or found.period is not None
+    if query.find and has_history:
+        document["searched"] = searched_text(query.find)
     return answers.document(document)
 
 
@@ -55,7 +63,8 @@ def record_row(record: Record) -> Object:
 
 ROUTES = (page_route(
     "/page/queues/{queue}/history", list_finished,
-    Parameter("find", short, "only jobs whose message, task or reason contains this text"),
+    Parameter("find", short, "only jobs with this text in their task, their reason, or the first "
+              f"{MESSAGE_BYTES} bytes of their message"),
     Parameter("task", str, "only jobs of this task"),
     Parameter("limit", number_up_to(_LIMIT_MAX), "maximum number of jobs"),
     Parameter("after", Cursor.parse, "the `after` value of the previous response")),)

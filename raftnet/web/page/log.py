@@ -14,6 +14,7 @@ from raftnet.report.entries import entry_commands
 from raftnet.report.jsonforms import Object
 from raftnet.web.http.messages import Problem
 from raftnet.web.page.stream import Stream
+from raftnet.wire.text.describevalues import MESSAGE_BYTES_SHOWN, MESSAGES_SHOWN
 
 Logs = dict[str, dict[int, Entry]]          # by address and index
 _FIRST_ASKED = 16
@@ -21,6 +22,8 @@ _ASKED_MAX = 256
 _BYTES_MAX = 2_000_000      # approximate limit on the bytes read from all nodes for one response
 _SEARCHED_MAX = 5_000       # entries
 _LINES_MAX = 20             # shown per entry
+_SEARCHED_TEXT = (f"The search covers only the first {MESSAGE_BYTES_SHOWN} bytes of each message "
+                  f"or value, and the first {MESSAGES_SHOWN} messages of each command.")
 
 
 async def read_logs(stream: Stream, client: AsyncClient, before: int | None, limit: int, find: str,
@@ -52,7 +55,10 @@ async def read_logs(stream: Stream, client: AsyncClient, before: int | None, lim
         searched += end - first
         end = taken[-1]["index"] if len(taken) < len(entries) else first
         asked = min(2 * asked, _ASKED_MAX)
-    return {"entries": found, "silent": silent, "before": end if end > 1 and is_held else None}
+    document = {"entries": found, "silent": silent, "before": end if end > 1 and is_held else None}
+    if find:
+        document["searched"] = _SEARCHED_TEXT
+    return document
 
 
 async def _ask(client: AsyncClient, commits: dict[str, int], first: int, end: int) -> Logs:

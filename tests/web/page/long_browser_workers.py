@@ -168,7 +168,7 @@ class FormsTest(unittest.TestCase):
         page.sees("a/")
         page.press("/")
         page.call("Input.insertText", text="nEEDLE")
-        page.sees("1 match in 21,001 keys.")
+        page.sees("1 match in 21,001 keys. Values are not searched.")
         self.assertEqual(page.run(FOUND), [f"z/deep/Needle{MARKUP}"])
         page.press("Enter")
         page.wait("document.querySelector('textarea.value')?.value === 'sharp'")

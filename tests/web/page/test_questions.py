@@ -247,6 +247,7 @@ class QuestionsTest(unittest.TestCase):
         older = self.get(f"page/log?limit=5&before={found['before']}")
         self.assertEqual(older["entries"][0]["index"], last - 30)
         found = self.get("page/log?find=NEEDLE%201&limit=100")
+        self.assertIn("only the first 200 bytes of each message", found["searched"])
         self.assertEqual(len(found["entries"]), 11)
         self.assertIsNone(found["before"])
 

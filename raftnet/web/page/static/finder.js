@@ -56,6 +56,7 @@ async function inHistory(run, queue, after) {
     }
     after = page.after;
     left -= page.jobs.length;
+    if (page.searched) run.searched = page.searched;
     if (!after) run.periods.set(queue.name, page.period);
   } while (after && left > 0 && !run.isStopped);
   if (after) run.offerMore(queue, FINISHED, () => inHistory(run, queue, after));
@@ -68,6 +69,7 @@ const SOURCES = [byId, inTabs, inHistory];
 export class Run {
   jobs = new Map(); // by queue and id, in the order in which they were found
   periods = new Map(); // by queue: how far back its history goes, or undefined if it has none
+  searched = null; // which parts of a finished job the search covers, if a queue has a history
   error = "";
   isStopped = false;
   #offers = [];

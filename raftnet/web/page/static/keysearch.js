@@ -43,7 +43,7 @@ export function keySearch(folder, redraw) {
     const among = count(scanned, "key");
     if (isDue()) return `Searching … ${number(keys.length)} found in ${among} so far.`;
     const part = after === null ? "" : "the first ";
-    return `${count(keys.length, "match", "matches")} in ${part}${among}.`;
+    return `${count(keys.length, "match", "matches")} in ${part}${among}. Values are not searched.`;
   }
 
   return {

@@ -125,6 +125,7 @@ export function open(_, redraw) {
           {class: "empty"},
           find ? "No match in the entries searched." : "The log is empty.",
         ),
+      log.data?.searched && h("p", {class: "about"}, log.data.searched),
       log.data &&
         h(
           "p",

@@ -89,6 +89,9 @@ export function search(redraw, queues) {
           h("button", {onclick: showMoreFinished}, "Show more finished jobs"),
         text && h("p", {class: "about"}, text),
         run.isDone && !hasMatch && historyNotes(run),
+        run.isDone &&
+          run.searched &&
+          h("p", {class: "about"}, `A search of finished jobs ${run.searched}.`),
         run.error && h("p", {class: "bound"}, run.error),
       );
     },
