@@ -48,7 +48,8 @@ _REASON = argument("--reason", metavar="TEXT", type=kinds.reason, default="",
              help="do not deliver the messages until this time has passed (default: no delay)"),
     argument("--ttl", metavar="TIME", type=kinds.ttl, default=0.0,
              help="time to live: a message expires if it is not dequeued within this time, counted "
-             "from the end of any --delay (default: 0, which uses the queue's ttl setting)"),
+             "from the end of any --delay; it is then dropped, unless the queue was configured "
+             "with --dead-letter (default: 0, which uses the queue's ttl setting)"),
     argument("--dedup", metavar="ID", type=kinds.dedup_id, help="deduplication id; if the same id "
              "was used within the queue's dedup-window, add nothing and print the id of the "
              "earlier message"),

@@ -94,7 +94,8 @@ def _ids_of_group(queue: Queue, group: str) -> list[int]:
     "promoted, ready, leased, behind or unknown. Exits with status 1 unless all messages were "
     "promoted. To retry dead letters, use redrive.", QUEUE, _ids(nargs="+"), resume_option(),
     argument("--delay", metavar="TIME", type=kinds.delay, default=0.0, help="make the messages "
-             "ready this long from now instead, which may be later than before"),
+             "ready this long from now instead, which may be later than before; a retrying message "
+             "still expires at the end of its time to live"),
     examples=("promote -q jobs 4 7", "promote -q jobs --delay 10m 4"))
 def promote(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Make delayed messages ready."""

@@ -127,6 +127,20 @@ class FormsTest(unittest.TestCase):
         page.wait(f"{self.field('ttl')} === '1m30s'")
         self.assertNotIn("Not saved", page.text)
 
+    def test_the_settings_say_when_expired_messages_are_dropped(self):
+        dropped = "Dropped until you enter expiring.dead in the field Dead-letter queue"
+        queue = self.client.queue("expiring")
+        queue.configure(expired="dead-letter")
+        page = self.open("queues/expiring")
+        page.click("text=Settings")
+        page.sees(dropped)
+        page.type("#setting-dead-letter", "expiring.dead")
+        self.save()
+        self.assertEqual(queue.describe().settings["dead_letter"], "expiring.dead")
+        page.sees("Dead-lettering needs a name in the field Dead-letter queue")
+        queue.configure(dead_letter="")
+        page.sees(dropped)
+
     def test_shown_settings_can_be_typed_in_again(self):
         odd = self.client.queue("odd")
         odd.configure(dead_letter=f" {MARKUP}", delivery_limit=0, ttl=90_061.001, backoff=0,

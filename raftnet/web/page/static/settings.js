@@ -11,7 +11,7 @@ const GROUPS = {
     ["delivery-limit", "Delivery limit", "Attempts before dead-lettering", UNLIMITED],
     ["backoff", "Backoff", "First retry delay, which then doubles"],
     ["backoff-max", "Maximum backoff", "Longest delay of a retry, such as 10m"],
-    ["dead-letter", "Dead-letter queue", "Leave empty for the default"],
+    ["dead-letter", "Dead-letter queue", "Empty: the default, which gets no expired messages"],
   ],
   Delivery: [
     ["rate", "Rate limit", "For all consumers together, such as 100/m", UNLIMITED],
@@ -34,11 +34,12 @@ const GROUPS = {
     [
       "expired",
       "When a message expires",
-      "Always dropped while the field Dead-letter queue is empty",
+      "Dead-lettering needs a name in the field Dead-letter queue",
       {"dead-letter": "Dead-letter it", drop: "Drop it"},
     ],
   ],
 };
+const FIELDS = Object.values(GROUPS).flat();
 const COUNTS = ["delivery-limit", "max-leased", "group-limit", "max-messages"];
 
 const defaultDead = ({name}) => (name.endsWith(".dead") ? "none" : `${name}.dead (default)`);
@@ -96,12 +97,25 @@ export function settings(found, canAct, again) {
     redraw();
   }
 
+  function current(option) {
+    const field = FIELDS.find(([name]) => name === option);
+    return typed.get(field) ?? shown(own.found, field);
+  }
+
+  // Expired messages move only to a dead-letter queue that is named, never to the default one.
+  function hintOf([option, , hint]) {
+    if (option !== "expired") return hint;
+    if (current("expired") === "drop" || current("dead-letter")) return hint;
+    const queue = own.found.name.endsWith(".dead") ? "a name" : `${own.found.name}.dead`;
+    return [h("b", {}, "Dropped"), ` until you enter ${queue} in the field Dead-letter queue`];
+  }
+
   function control(field) {
-    const [option, label, hint, choices] = field;
+    const [option, label, , choices] = field;
     const id = `setting-${option}`;
     const props = {
       id,
-      value: typed.get(field) ?? shown(own.found, field),
+      value: current(option),
       disabled: !own.canAct,
       "aria-describedby": `${id}-hint`,
       oninput: event => edit(field, event.target.value),
@@ -123,7 +137,7 @@ export function settings(found, canAct, again) {
             autocapitalize: "off",
             spellcheck: "false",
           }),
-      h("p", {id: `${id}-hint`, class: "about"}, hint),
+      h("p", {id: `${id}-hint`, class: "about"}, hintOf(field)),
     );
   }
 
