@@ -11,6 +11,7 @@ from raftnet.client.core import timeouts
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.resume import Resume, Resumed, Token
+from raftnet.client.values.arguments import checked_integer, wrong_type
 from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.times import Time, to_seconds
 from raftnet.wire.requests import NodeStatus
@@ -49,6 +50,8 @@ class ClientBase:
 
     @timeout_s.setter
     def timeout_s(self, seconds: Time | None) -> None:
+        if seconds is False:        # it would count as 0, and every call would time out
+            raise wrong_type("timeout_s", "a time, or None for the default", seconds)
         self._timeout_s = timeouts.CALL_S if seconds is None else to_seconds(seconds, "timeout_s")
         for nodes in self._routes.all_nodes():
             nodes.timeouts.follows, nodes.timeouts.extra_s = seconds is None, 0.0
@@ -126,6 +129,8 @@ class ClientBase:
         """Return the number of the shard that owns a name or slot by `shard_map`, or else 0."""
         if isinstance(subject, str):
             subject = to_bytes(subject)
+        elif not isinstance(subject, bytes | bytearray):
+            checked_integer(subject, "a subject that is not a name")
         shard_map, slot = self._routes.map, slot_of(subject)
         return 0 if shard_map is None or slot > FIRST_SHARD else shard_map.owner_of(slot)
 

@@ -12,18 +12,20 @@ from typing import Literal
 
 from raftnet.client import watching
 from raftnet.client.admin.backup import Backups, HeldSnapshot
-from raftnet.client.admin.changes import Changed, Changes, Progress
+from raftnet.client.admin.changes import Changed, Changes, Progress, is_node_id
 from raftnet.client.blocking.runner import Runner
 from raftnet.client.calls import cluster, execute, keys, leases, queues, schedules, tokens, topics
 from raftnet.client.calls.schedules import Schedule
-from raftnet.client.core.endpoint import Endpoint, SecretFiles, endpoint_of
-from raftnet.client.core.nodes import Nodes
+from raftnet.client.core.endpoint import Endpoint, SecretFiles
 from raftnet.client.core.originals import keep_originals
 from raftnet.client.core.resume import Resume
-from raftnet.client.core.unreachable import NoClusterWarning
 from raftnet.client.keymapping import KeyMapping
 from raftnet.client.locks import Leadership, Lock
+from raftnet.client.options import checked_resume, nodes_of
 from raftnet.client.queue import Queue
+from raftnet.client.values.arguments import (TEXT_TYPES, check_callback, checked_address,
+                                             checked_path, flag, several, wrong_type)
+from raftnet.client.values.checks import queue_name
 from raftnet.client.values.endings import checked_ending
 from raftnet.client.values.messages import KeyItem
 from raftnet.client.values.options import Delay
@@ -42,8 +44,10 @@ from raftnet.wire.tokens import TokenRow
 CLOSE_S = 1.0               # spent at most on telling the leader that the sessions are done
 
 
-def _say_nothing(text: str) -> None:
-    """For whoever wants no texts."""
+def _checked_progress(progress: Progress | None) -> Progress:
+    """Return the function that receives an operation's progress."""
+    check_callback(progress, "progress")
+    return progress or (lambda text: None)
 
 
 @keep_originals
@@ -81,11 +85,11 @@ class Client(Runner):
         a URL, the credential comes from RAFTNET_URL or RAFTNET_SECRET_FILE, if one is set.
     `timeout_s`: for each call; None: 30 s, and up to 120 s where the network is slow.
     `redirect`: False asks the first server only.
-    `resume`: (session, sequence, number) of a `resume_token`. The first request then asks for the
-        outcome of that earlier one, which a NoAnswerError left unknown. It needs the same call with
-        the same arguments, within minutes. Another call raises MalformedError before anything is
-        sent, and one that comes too late is never executed anew. Without the number, another call
-        is noticed only where the form of the reply tells it.
+    `resume`: a `resume_token`, or its parts (session, sequence, number). The first request then
+        asks for the outcome of that earlier one, which a NoAnswerError left unknown. It needs the
+        same call with the same arguments, within minutes. Another call raises MalformedError before
+        anything is sent, and one that comes too late is never executed anew. Without the number,
+        another call is noticed only where the form of the reply tells it.
     `nobody` gets a line, at once, when no node can be reached; the call goes on trying. By
         default, a client that has never reached a node logs one warning to the logger `raftnet`.
     `redirected` gets one when a node that does not lead has named the leader, and the call goes
@@ -93,13 +97,11 @@ class Client(Runner):
     """
 
     def __init__(self, servers: list[str] | str | Endpoint | None = None,
-                 timeout_s: Time | None = None, redirect: bool = True, resume: Resume | None = None,
-                 nobody: Callable[[str], None] | None = None,
+                 timeout_s: Time | None = None, redirect: bool = True,
+                 resume: Resume | str | None = None, nobody: Callable[[str], None] | None = None,
                  redirected: Callable[[str], None] | None = None, *, secret: SecretFiles = None):
-        nodes = Nodes(endpoint_of(servers, redirect, secret), nobody, redirected)
-        if nobody is None:
-            nodes.nobody = NoClusterWarning(nodes)
-        super().__init__(nodes, timeout_s, resume)
+        nodes = nodes_of(servers, redirect, secret, nobody, redirected)
+        super().__init__(nodes, timeout_s, checked_resume(resume))
 
     def __enter__(self) -> "Client":
         return self
@@ -137,13 +139,19 @@ class Client(Runner):
         pool serves the app's queues, or else "default". The other arguments are those of
         Queue.work."""
         from raftnet.client.workers.pool import WorkerPool      # slow to load, seldom needed
-        names = queues if isinstance(queues, Iterable) and not isinstance(queues, str) else [queues]
-        served = self if queues is None else [self.queue(name) for name in names]
+        served = self if queues is None else self._queues_named(queues)
         WorkerPool(served, function, processes, lease_s, prefetch,
                    grace_s, time_limit_s=time_limit_s, concurrency=concurrency, max_jobs=max_jobs,
                    setup=setup, burst=burst, start_limit_s=start_limit_s,
                    tracebacks=tracebacks, preload=preload,
                    history_s=history_s, history_size=history_size).run()
+
+    def _queues_named(self, names: Iterable[str] | str) -> list[Queue]:
+        is_single = isinstance(names, TEXT_TYPES) or not isinstance(names, Iterable)
+        name_list = [names] if is_single else list(names)
+        for name in name_list:
+            queue_name(name, "queues")
+        return [self.queue(name) for name in name_list]
 
     def queues(self, local: str | None = None) -> list[tuple[str, int]]:
         """(name, ready messages) of every queue that holds messages, ready or not, or was
@@ -249,6 +257,8 @@ class Client(Runner):
                         timeout_s: Time = math.inf) -> int | None:
         """Return in how many ms the item expires that kv_get has just returned; None if it never
         does, or that is not known. This writes to the log. `timeout_s` can shorten the limit."""
+        if item and not hasattr(item, "expires_ms"):
+            raise wrong_type("item", "the result of kv_get", item)
         wait_s = min(0.0, to_seconds(timeout_s, "timeout_s") - self._timeout_s)
         return self._perform(keys.time_left_ms(key, item.expires_ms if item else 0,
                                                self.read_index or 0, wait_s, self._routes))
@@ -336,21 +346,25 @@ class Client(Runner):
             progress: Progress | None = None) -> Changed:
         """Have the node at that address taken in: a learner that catches up, then a voter by
         itself; with `learner`, a learner that stays one. It must run, and be empty."""
-        return self._changes().add(address, learner, wait, progress or _say_nothing)
+        return self._changes().add(checked_address(address, "address"), flag(learner, "learner"),
+                                   flag(wait, "wait"), _checked_progress(progress))
 
     def remove(self, who: str) -> Changed:
         """Remove the member with that address, or node id as 16 hex digits."""
+        if not (isinstance(who, str) and is_node_id(who)):
+            checked_address(who, "who")
         return self._changes().remove(who)
 
     def transfer(self, address: str) -> Changed:
         """Hand the leadership over to the voter at that address."""
-        return self._changes().transfer(address)
+        return self._changes().transfer(checked_address(address, "address"))
 
     def set_members(self, addresses: list[str], wait: bool = True,
                     progress: Progress | None = None) -> Changed:
         """Make exactly these the members, all of them voters. The leader, whichever, works toward
         it by single changes; nodes that are no members yet must run, and be empty."""
-        return self._changes().set(addresses, wait, progress or _say_nothing)
+        members = [checked_address(each, "addresses") for each in several(addresses, "addresses")]
+        return self._changes().set(members, flag(wait, "wait"), _checked_progress(progress))
 
     def _changes(self) -> Changes:
         return Changes(self._exchange, self._request_ids, self._timeout_s, self._nodes)
@@ -392,15 +406,20 @@ class Client(Runner):
         """Have the leader make a snapshot that holds everything acknowledged before the call; with
         `address`, that node, of what it has applied. It may take long: `timeout_s` counts while the
         node gives no sign of life. Raises RefusedError or NoAnswerError."""
-        return self._backups().snapshot(address, progress or _say_nothing)
+        if address is not None:
+            checked_address(address, "address")
+        return self._backups().snapshot(address, _checked_progress(progress))
 
-    def backup(self, path: str, local: str | None = None, force: bool = False,
+    def backup(self, path: str | os.PathLike[str], local: str | None = None, force: bool = False,
                progress: Progress | None = None) -> HeldSnapshot:
         """As snapshot() (`local`: of that node), and read it into the file `path`, which then is
         whole and synced; an existing one is replaced only with `force`. `timeout_s` counts from the
         last byte. `progress` gets a text every 2 s. Raises StorageError (DiskFullError) for what
         the disk here does, and RefusedError or NoAnswerError; then there is no file."""
-        return self._backups().backup(path, local, force, progress or _say_nothing)
+        if local is not None:
+            checked_address(local, "local")
+        return self._backups().backup(checked_path(path, "path"), local, flag(force, "force"),
+                                      _checked_progress(progress))
 
     def _backups(self) -> Backups:
         return Backups(self._template, self._request_ids, self._timeout_s)

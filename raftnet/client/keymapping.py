@@ -7,6 +7,7 @@ may show different moments.
 from collections.abc import ItemsView, Iterator, MutableMapping, ValuesView
 from typing import Any
 
+from raftnet.client.values.checks import message_data
 from raftnet.errors import StateRefusedError
 
 _ABSENT = {"absent": True}
@@ -73,7 +74,7 @@ class KeyMapping(MutableMapping[str, str]):
     def setdefault(self, key: str, default: Any = "") -> str:
         """The key's value; `default`, which it gets, where it had none."""
         try:
-            self._client.kv_put(key, default, condition=_ABSENT)
+            self._client.kv_put(key, message_data(default, "default value"), condition=_ABSENT)
         except StateRefusedError as error:
             return _text(error.value or b"")
         return default if isinstance(default, str) else _text(default)

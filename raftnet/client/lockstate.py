@@ -15,7 +15,7 @@ from raftnet.client.core.authentication import is_shut_out
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.process import this_process
 from raftnet.client.core.renewals import retry_pause_s
-from raftnet.client.values.checks import milliseconds
+from raftnet.client.values.checks import milliseconds, short_name
 from raftnet.client.values.messages import KeyItem
 from raftnet.client.values.receipts import default_consumer
 from raftnet.client.values.times import Time, to_seconds
@@ -31,6 +31,7 @@ class LockState:
     lost: Any
 
     def __init__(self, client: Any, key: str | bytes, ttl_s: Time, wait_s: Time | None) -> None:
+        short_name(key, "the name of a lock's key")
         self.number = 0
         self._client = client
         self._key = key

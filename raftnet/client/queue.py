@@ -14,6 +14,7 @@ from raftnet.client.calls import messages as by_id
 from raftnet.client.calls.queues import Moved
 from raftnet.client.consumer import Consumer
 from raftnet.client.core.originals import keep_originals
+from raftnet.client.values.arguments import flag
 from raftnet.client.values.checks import queue_name
 from raftnet.client.values.messages import Enqueued, IdOutcomes, Message, MessagePage, QueueSize
 from raftnet.client.values.options import Delay, Tag
@@ -130,7 +131,7 @@ class Queue:
         """
         messages = messages_or_json(messages, json)
         encode = enqueues.stream_encoder(self._name, priority, delay_s, ttl_s, group, keep_s)
-        return Stream(self._client, self._name, encode, refusals).ids(messages)
+        return Stream(self._client, self._name, encode, flag(refusals, "refusals")).ids(messages)
 
     @overload
     def dequeue(self, wait_s: Time = 0.0, lease_s: None = None) -> Message | None: ...
@@ -172,8 +173,10 @@ class Queue:
         `batch_groups`: also take the next messages of a group, in order. The group is held until
         all these leases have ended. Stop at the first message that fails, and give the rest back.
         """
-        return self._perform((receives.lease_batches if batch_groups else leases.lease)(
-            self._caller, self._name, lease_s, count, wait_s, consumer))
+        take = leases.lease
+        if batch_groups and flag(batch_groups, "batch_groups"):
+            take = receives.lease_batches
+        return self._perform(take(self._caller, self._name, lease_s, count, wait_s, consumer))
 
     def lease_pieces(self, lease_s: Time, count: int | None = None, wait_s: Time = 0.0,
                      consumer: str | None = None) -> Iterator[list[LeasedMessage]]:
@@ -335,8 +338,9 @@ class Queue:
 
         With `running`, a leased message has the outcome "stopping": its worker pool stops the job,
         and then removes it. A workflow's children are cancelled too."""
-        return self._perform(cancelling.cancel_running(self._caller, self.name, ids) if running
-                             else by_id.cancel(self._caller, self._name, ids))
+        if flag(running, "running"):
+            return self._perform(cancelling.cancel_running(self._caller, self.name, ids))
+        return self._perform(by_id.cancel(self._caller, self._name, ids))
 
     def promote(self, ids: Iterable[int] | int, *, delay: Delay = 0) -> IdOutcomes:
         """Make these delayed messages ready now, or after `delay`. Returns a dict that has
@@ -370,7 +374,7 @@ class Queue:
     def purge(self, leased: bool = False) -> int:
         """Remove all messages that nobody holds under a lease, and with `leased` also the others,
         whose receipts are stale then; returns how many."""
-        return self._perform(queues.purge(self._caller, self._name, leased))
+        return self._perform(queues.purge(self._caller, self._name, flag(leased, "leased")))
 
     def redrive(self, to: str = "", limit: int | None = None,
                 ids: Iterable[int] | None = None) -> Moved:

@@ -30,6 +30,7 @@ from raftnet.client.core.clocks import clock
 from raftnet.client.core.exchange import Read
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.session import REROUTED, Refusal
+from raftnet.client.values.arguments import check_watch_options
 from raftnet.client.values.checks import key_name, queue_name, short_text
 from raftnet.client.values.statuses import check_status
 from raftnet.client.values.times import Time, to_seconds
@@ -414,7 +415,7 @@ def named(key: str | bytes | None, prefix: str | bytes | None,
     if [key, prefix, queue].count(None) != 2:
         raise MalformedError("watch requires exactly one of key, prefix and queue")
     if queue is not None:
-        return QUEUE, queue_name(queue)
+        return QUEUE, queue_name(queue, "queue")
     return (KEY, key_name(key)) if key is not None else (PREFIX, short_text(prefix, "prefix"))
 
 
@@ -431,6 +432,7 @@ def watch(client, what: int, name: bytes, from_index: int = 0, local: str | None
           say: Callable[[str], None] = lambda text: None) -> Watching:
     """Watch a key, a prefix (0 to 255 bytes) or a queue, from now on, or the changes after an
     index. `local`: that node's own state, leader or not. Of a queue, its size is told."""
+    check_watch_options(from_index, local)
     link = (Link(client._routes.owner_of(slot_of_watch(client, what, name))) if local is None
             else client._template.sibling(local))
     return Watching(link, what, name, from_index, local is not None, client.timeout_s, say, client)

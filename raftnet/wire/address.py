@@ -16,6 +16,9 @@ def parse_address(text: str) -> tuple[str, int]:
 
     Raises MalformedError, with a text that says what is wrong and how it is written.
     """
+    if not isinstance(text, str):
+        raise MalformedError('an address must be a string such as "127.0.0.1:5001", not '
+                             f"{type(text).__name__}")
     text = text.strip()
     if "://" in text:                       # the rest of a URL may have a password
         scheme = text.partition("://")[0].lstrip("[")[:16] + "://"

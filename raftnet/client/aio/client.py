@@ -11,11 +11,11 @@ from raftnet.client.aio.queue import AsyncQueue
 from raftnet.client.aio.runner import AsyncRunner
 from raftnet.client.aio.watching import AsyncWatching
 from raftnet.client.client import Client
-from raftnet.client.core.endpoint import Endpoint, SecretFiles, endpoint_of
-from raftnet.client.core.nodes import NO_SERVER, Nodes
+from raftnet.client.core.endpoint import Endpoint, SecretFiles
+from raftnet.client.core.nodes import NO_SERVER
 from raftnet.client.core.originals import originals_of
 from raftnet.client.core.resume import Resume
-from raftnet.client.core.unreachable import NoClusterWarning
+from raftnet.client.options import checked_resume, nodes_of
 from raftnet.client.values.receipts import AsyncLeasedMessage
 from raftnet.client.values.times import Time
 from raftnet.client.watching import named
@@ -59,14 +59,12 @@ class AsyncClient(AsyncRunner):
     _leased_type = AsyncLeasedMessage
 
     def __init__(self, servers: list[str] | str | Endpoint | None = None,
-                 timeout_s: Time | None = None, redirect: bool = True, resume: Resume | None = None,
-                 nobody: Callable[[str], None] | None = None,
+                 timeout_s: Time | None = None, redirect: bool = True,
+                 resume: Resume | str | None = None, nobody: Callable[[str], None] | None = None,
                  redirected: Callable[[str], None] | None = None, *,
                  secret: SecretFiles = None) -> None:
-        nodes = Nodes(endpoint_of(servers, redirect, secret), nobody, redirected)
-        if nobody is None:
-            nodes.nobody = NoClusterWarning(nodes)
-        super().__init__(nodes, timeout_s, resume)
+        nodes = nodes_of(servers, redirect, secret, nobody, redirected)
+        super().__init__(nodes, timeout_s, checked_resume(resume))
         if not self.servers:
             raise MalformedError(NO_SERVER)
 

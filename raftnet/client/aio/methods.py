@@ -24,6 +24,7 @@ from typing import (
 from raftnet.client.admin.changes import Progress
 from raftnet.client.client import Client
 from raftnet.client.core.coroutines import mark_as_async
+from raftnet.client.values.arguments import check_callback
 
 Parameters = ParamSpec("Parameters")
 Result = TypeVar("Result")
@@ -97,7 +98,8 @@ def in_thread(method: Callable[Concatenate[Any, Parameters], Result],
     async def call(self: InThread, *args: Parameters.args, **kwargs: Parameters.kwargs) -> Result:
         loop = asyncio.get_running_loop()
         bound = signature.bind(None, *args, **kwargs).arguments
-        given = cast(Progress | None, bound.get("progress"))
+        given = cast(Progress | None, bound.get("progress") or None)
+        check_callback(given, "progress")
         is_over = False
 
         def tell(text: str) -> None:

@@ -14,6 +14,7 @@ from raftnet.client.calls.state import CallerState
 from raftnet.client.core.originals import originals_of
 from raftnet.client.queue import Queue
 from raftnet.client.values import payloads
+from raftnet.client.values.arguments import flag
 from raftnet.client.values.checks import queue_name
 from raftnet.client.values.messages import Message, MessagePage
 from raftnet.client.values.options import Delay, Tag
@@ -83,10 +84,11 @@ class AsyncQueue:
         """As Queue.enqueue_stream; the messages may come from an asynchronous iterable."""
         if messages is None and isinstance(json, AsyncIterable):
             messages = (payloads.json_data(None, value) async for value in json)
-        elif messages is None or json is not ...:
+        elif not isinstance(messages, AsyncIterable) or json is not ...:
             messages = payloads.messages_or_json(messages, json)
         encode = enqueues.stream_encoder(self._name, priority, delay_s, ttl_s, group, keep_s)
-        return AsyncStream(self._client, self._name, encode, refusals).ids(messages)
+        stream = AsyncStream(self._client, self._name, encode, flag(refusals, "refusals"))
+        return stream.ids(messages)
 
     # --- dequeueing
 

@@ -16,6 +16,7 @@ from raftnet.client.aio.runner import AsyncRunner
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.exchange import Read
 from raftnet.client.core.session import Refusal
+from raftnet.client.values.arguments import check_callback, check_watch_options
 from raftnet.client.values.statuses import check_status
 from raftnet.client.values.times import Time, to_seconds
 from raftnet.client.watching import (
@@ -80,6 +81,8 @@ class AsyncWatching(Outages):
 
     def __init__(self, client: AsyncRunner, what: int, name: bytes, from_index: int,
                  local: str | None, say: Callable[[str], None] | None = None) -> None:
+        check_watch_options(from_index, local)
+        check_callback(say, "say")
         self._client = client           # a collected client would close the connection
         self._say = say or (lambda _: None)
         self._timeout_s = client.timeout_s

@@ -2,6 +2,11 @@
 
 from raftnet.client.calls.state import CallerState
 from raftnet.client.calls.steps import Items, ItemSteps, Question, Steps
+from raftnet.client.values.arguments import (
+    checked_address,
+    checked_integer,
+    checked_limit,
+)
 from raftnet.client.values.statistics import encode_question
 from raftnet.errors import ErrorCode, RefusedError
 from raftnet.raft.entry import Entry, decode_entries
@@ -15,6 +20,9 @@ LOG_PAGE = 10_000
 
 def status(address: str) -> Question[NodeStatus]:
     """Ask the node at `address` for its status."""
+    if address is not None:
+        checked_address(address, "address")
+
     def read(caller: CallerState, body: bytes) -> NodeStatus:
         found = requests.decode_status(body)
         nodes = caller.client_state.nodes
@@ -43,6 +51,7 @@ def statistics(address: str | None, queues: int, order: str, prefix: str | bytes
     question = encode_question(queues, order, prefix, part, has_ready, after, fold_dead)
     if address is None:
         address = (yield leader_status()).address
+    checked_address(address, "address")
     try:
         return (yield Question(Kind.STATISTICS, question, Kind.STATISTICS_REPLY,
                                lambda _, body: decode_statistics_reply(body), address))
@@ -55,6 +64,10 @@ def statistics(address: str | None, queues: int, order: str, prefix: str | bytes
 
 def log(from_index: int, limit: int | None, local: str | None) -> ItemSteps:
     """Yield Items of committed entries, page by page, up to the commit index at the start."""
+    checked_integer(from_index, "from_index")
+    limit = checked_limit(limit)
+    if local is not None:
+        checked_address(local, "local")
     end = None
     while limit is None or limit > 0:
         body = requests.encode_log(local is not None, from_index,

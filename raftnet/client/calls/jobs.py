@@ -9,6 +9,7 @@ from raftnet.client.calls import cancelling, enqueues, keys, messages, workflows
 from raftnet.client.calls.state import CallerState
 from raftnet.client.calls.steps import Command, Question, Steps
 from raftnet.client.core.clocks import clock
+from raftnet.client.values.arguments import check_callback, flag
 from raftnet.client.values.checks import check_ids, message_data, milliseconds
 from raftnet.client.values.messages import KeyItem
 from raftnet.client.values.options import Delay, Tag
@@ -98,6 +99,7 @@ class JobBase:
         return seen.outcome
 
     def _result(self, timeout_s: Time | None, parse_float: ParseFloat) -> Steps[Any]:
+        check_callback(parse_float, "parse_float")
         state, data = yield from self._outcome(timeout_s)
         if state == "done":
             return read_result(data, parse_float)
@@ -154,8 +156,9 @@ class JobBase:
 
     def _cancel(self, running: bool) -> Steps[bool]:
         caller = self._client._caller
-        return not (yield from cancelling.cancel_running(caller, self._queue, self.id) if running
-                    else messages.cancel(caller, self._name, self.id)).failed
+        if flag(running, "running"):
+            return not (yield from cancelling.cancel_running(caller, self._queue, self.id)).failed
+        return not (yield from messages.cancel(caller, self._name, self.id)).failed
 
 
 class _Seen(NamedTuple):

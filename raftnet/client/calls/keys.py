@@ -13,7 +13,7 @@ from raftnet.client.values.checks import (
 )
 from raftnet.client.values.messages import KeyItem
 from raftnet.client.values.times import Time
-from raftnet.errors import ErrorCode, RefusedError
+from raftnet.errors import ErrorCode, MalformedError, RefusedError
 from raftnet.raft.entry import EntryKind
 from raftnet.wire import kvcommands, requests
 from raftnet.wire.auth import Role
@@ -44,9 +44,17 @@ def put(key: str | bytes, value: str | bytes, ttl_s: Time,
 
 def cas(key: str | bytes, old: str | bytes | None, new: str | bytes, ttl_s: Time) -> Command[int]:
     """Set a key if its value is `old` (None: if it is absent), and return its new version."""
-    condition = ABSENT if old is None else Condition(ConditionKind.EQUALS,
-                                                     message_data(old, "value"))
-    return put(key, new, ttl_s, condition)
+    condition = ABSENT
+    if old is not None:
+        condition = Condition(ConditionKind.EQUALS, _value_of(old, "old"))
+    return put(key, _value_of(new, "new"), ttl_s, condition)
+
+
+def _value_of(value: str | bytes, parameter: str) -> bytes:
+    try:
+        return message_data(value, "value")
+    except MalformedError as error:
+        raise MalformedError(f"{parameter}: {error}") from error
 
 
 def delete(key: str | bytes, condition: Condition | dict) -> Command[int | None]:
@@ -78,12 +86,12 @@ def time_left_ms(key: str | bytes, expires_ms: int, index: int, wait_s: float,
     """Return the remaining life of a key that was read at `index`. Reads do not advance the time of
     an idle cluster, so this sends a request and takes its timestamp from the log. Returns None for
     a token that may not do both."""
+    name = key_name(key)
     grant, nodes = routes.home.grant, routes.nodes_of((index >> INDEX_BITS) + 1)
     if not expires_ms or grant.prefix or grant.role == Role.READ:
         return None
     try:
-        yield Command(kvcommands.encode_kv_get(key_name(key)), lambda status, _: status, wait_s,
-                      nodes=nodes)
+        yield Command(kvcommands.encode_kv_get(name), lambda status, _: status, wait_s, nodes=nodes)
         _, _, entries = yield Question(
             Kind.LOG, requests.encode_log(False, (index & INDEX_MASK) + 1, _LOG_PAGE),
             Kind.LOG_REPLY, read_log, wait_s=wait_s, nodes=nodes)

@@ -155,9 +155,8 @@ def _position(query: Query, after: str | int, local: str | None,
     """Return the position for a cursor or a message id, and check that it fits the query."""
     if isinstance(after, str) and re.fullmatch("[0-9]{1,20}", after):
         after = int(after)
-    if isinstance(after, int):
-        page = yield from _page(Query(query.queue, STATES["all"], check_ids([after])[0],
-                                      body_bytes_max=0), local)
+    if isinstance(after, int) and not isinstance(after, bool) and 0 < after <= U64_MAX:
+        page = yield from _page(Query(query.queue, STATES["all"], after, body_bytes_max=0), local)
         if not page.messages:
             raise MalformedError(f"after: the queue has no message {after}; pass the cursor of the "
                                  "previous page instead, which stays valid when a message is gone")
@@ -170,7 +169,7 @@ def _position(query: Query, after: str | int, local: str | None,
         match = _CURSOR.fullmatch(after) if isinstance(after, str) else None
         if match is None or max(int(match[2]), int(match[3])) > U64_MAX:
             raise MalformedError("after must be a message id or the cursor of the previous page, "
-                                 f"not {after!a:.80}")
+                                 f"not {shown(after)}")
         position = Position(_CURSOR_STATES[match[1]], int(match[2]), int(match[3]),
                             bytes.fromhex(match[4] or ""))
     name = _state_name(position)

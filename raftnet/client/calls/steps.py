@@ -10,6 +10,7 @@ from typing import Any, Generic, NamedTuple, TypeVar
 from raftnet.client.calls.state import CallerState
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.nodes import Nodes
+from raftnet.client.values.arguments import checked_address
 from raftnet.client.values.statuses import check_status, is_too_old
 from raftnet.errors import MalformedError, NoAnswerError, RaftnetError, RefusedError
 from raftnet.wire import commands, queuecommands, requests
@@ -79,7 +80,7 @@ def read(command: bytes, result: Callable[[int, bytes], Result],
          local: str | None = None) -> Question[Result]:
     """Return the Question for a read command: linearizable, or from the node at the address
     `local`. `result` decodes the status and payload."""
-    if type(local) is OwnPart:
+    if local is not None and type(checked_address(local, "local")) is OwnPart:
         whole = read(command, result, str(local))
         return whole._replace(body=requests.encode_read(READ_LOCAL | READ_PARTIAL, command),
                               read=lambda caller, body: whole.read(caller, split_part(body)[1]))

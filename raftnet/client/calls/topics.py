@@ -14,12 +14,15 @@ _FILTERED_ROWS = 128        # a page may end with rows of other names
 
 def subscribe(queue: bytes, topic: str, subscribed: bool) -> Command[bool]:
     """Add or remove a subscription, and return whether that changed anything."""
-    return Command(topics.encode_subscribe(queue, queue_name(topic), subscribed), read_changed)
+    return Command(topics.encode_subscribe(queue, queue_name(topic, "topic"), subscribed),
+                   read_changed)
 
 
 def subscriptions(topic: str | None, queue: str | None,
                   local: str | None) -> Steps[list[tuple[str, str]]]:
     """Return the sorted pairs (topic, queue). None matches any name."""
+    if topic is not None:
+        queue_name(topic, "topic")
     by_queue = topic is None and queue is not None
     wanted = None if queue is None else queue_name(queue)
     rows = yield from read_pages(

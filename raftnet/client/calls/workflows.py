@@ -11,6 +11,7 @@ from raftnet.client.calls.keylisting import list_keys
 from raftnet.client.calls.state import CallerState
 from raftnet.client.calls.steps import Steps
 from raftnet.client.core.logs import warn
+from raftnet.client.values.arguments import checked_limit
 from raftnet.client.values.checks import check_ids, queue_name, to_bytes
 from raftnet.client.values.storedsteps import KEPT_S
 from raftnet.config import MachineConfig
@@ -108,9 +109,10 @@ def redrive(caller: CallerState, queue: bytes, to: str, limit: int | None,
     """Redrive messages, with a warning if workflows may move to another queue. Steps and events are
     stored under a job's queue, so they do not move with it."""
     ids = None if ids is None else check_ids(ids)
+    limit = checked_limit(limit)
     warns = False
     if to and not caller.client_state.resumed:      # first, because the move erases the origins
-        warns = yield from _may_lose_steps(queue, queue_name(to))
+        warns = yield from _may_lose_steps(queue, queue_name(to, "to"))
     if (moved := (yield from queues.redrive(caller, queue, to, limit, ids))) and warns:
         warn(f"workflows that move to the queue {to!r} run their stored steps again, and lose "
              "their events: redrive them to their original queue instead")

@@ -26,15 +26,19 @@ _SECONDS_MAX = 1e12             # the machine's own limits are far below
 _ZERO_TYPES = (float, int)
 
 
-def queue_name(name: str) -> bytes:
-    """A queue's name as bytes, 1 to 255; raises MalformedError."""
+def queue_name(name: str, parameter: str = "") -> bytes:
+    """A queue's name as bytes, 1 to 255; raises MalformedError, which begins with `parameter`."""
     if not isinstance(name, str):
-        raise MalformedError(f"a queue name must be a string, not {shown(name)}")
+        raise _named(parameter, f"a queue name must be a string, not {shown(name)}")
     data = to_bytes(name)
     if not 1 <= len(data) <= _LIMITS.queue_name_bytes_max:
-        raise MalformedError(
-            f"a queue name must be 1 to {_LIMITS.queue_name_bytes_max} bytes long, not {len(data)}")
+        raise _named(parameter, f"a queue name must be 1 to {_LIMITS.queue_name_bytes_max} bytes "
+                     f"long, not {len(data)}")
     return data
+
+
+def _named(parameter: str, text: str) -> MalformedError:
+    return MalformedError(f"{parameter}: {text}" if parameter else text)
 
 
 def to_bytes(text: str) -> bytes:

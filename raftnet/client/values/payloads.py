@@ -7,6 +7,7 @@ import json
 from collections.abc import Iterable
 from typing import Any
 
+from raftnet.client.values.arguments import TEXT_TYPES, several
 from raftnet.errors import MalformedError
 from raftnet.input.jsontext import write_json
 
@@ -31,8 +32,8 @@ def messages_or_json(given: Any, values: Any) -> Any:
     if values is ...:
         if given is None:
             raise MalformedError("pass either a list of messages or json=")
-        return given
-    is_many = isinstance(values, Iterable) and not isinstance(values, (str, bytes, dict))
+        return several(given, "messages")
+    is_many = isinstance(values, Iterable) and not isinstance(values, (*TEXT_TYPES, dict))
     if given is not None or not is_many:
         raise MalformedError("json= must be a list with one value per message, and cannot be "
                              "combined with messages")

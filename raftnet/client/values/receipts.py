@@ -327,7 +327,7 @@ def parse_receipt(receipt: Receipt) -> tuple[int, int]:
     """(message id, delivery); raises MalformedError."""
     if isinstance(receipt, _Leased):
         return receipt.id, receipt.delivery
-    if isinstance(receipt, tuple) and len(receipt) == 2:
+    if isinstance(receipt, tuple) and len(receipt) == 2 and isinstance(receipt[0], int):
         numbers = receipt
     elif isinstance(receipt, str):
         parts = receipt.split(":")
@@ -343,7 +343,7 @@ def parse_receipt(receipt: Receipt) -> tuple[int, int]:
                              "deleted: ack, nack and extend work only on leased messages")
     else:
         raise MalformedError(f"{shown(receipt)} is not a receipt: expected a leased message or a "
-                             "string ID:DELIVERY")
+                             "string ID:DELIVERY; pass several receipts as a list")
     if not all(isinstance(number, int) and 0 <= number <= U64_MAX for number in numbers):
         raise MalformedError(f"{shown(receipt)} is not a receipt: its numbers are too large")
     return numbers
@@ -353,7 +353,8 @@ def parse_receipts(receipts: Receipts) -> list[tuple[int, int]]:
     """One or several; raises MalformedError."""
     receipts = receipt_list(receipts)
     if not isinstance(receipts, list) or not receipts:
-        raise MalformedError("expected at least one receipt")
+        raise MalformedError("expected at least one receipt, or a list of them, not "
+                             f"{shown(receipts)}")
     return [parse_receipt(receipt) for receipt in receipts]
 
 

@@ -15,6 +15,7 @@ from raftnet.client.base import ClientBase
 from raftnet.client.blocking.repeating import Wakeup
 from raftnet.client.blocking.threads import start_thread
 from raftnet.client.core.endpoint import Endpoint
+from raftnet.client.values.arguments import flag
 from raftnet.client.values.checks import (
     bounded_count,
     bounded_milliseconds,
@@ -67,14 +68,14 @@ class WorkerPool:
                  client_for: Callable[[Endpoint], ClientBase] | None = None,
                  tracebacks: bool = True, preload: bool = False, history_s: Time | None = None,
                  history_size: int | str | None = None) -> None:
-        if preload:
+        if flag(preload, "preload"):
             check_can_fork()
         self._client, queues = _client_and_queues(messages)
         self.signal = 0
         self._options = Options(
             queues=list(dict.fromkeys(queue.name for queue in queues)),
             function=pack(function),
-            setup=None if setup is None else pack(setup),
+            setup=_packed_setup(setup),
             processes=_checked_count(processes, "processes", PROCESSES_MAX),
             concurrency=_checked_count(concurrency, "concurrency", CONCURRENCY_MAX),
             prefetch=_checked_prefetch(prefetch),
@@ -83,13 +84,13 @@ class WorkerPool:
             grace_s=_checked_grace(grace_s),
             time_limit_s=_checked_limit(time_limit_s, "time_limit_s"),
             max_jobs=None if max_jobs is None else check_count(max_jobs, "max_jobs"),
-            burst=bool(burst),
+            burst=flag(burst, "burst"),
             start_limit_s=_checked_limit(start_limit_s, "start_limit_s"),
             client_for=client_for,
-            tracebacks=bool(tracebacks),
+            tracebacks=flag(tracebacks, "tracebacks"),
             preload=bool(preload),
             retention=_checked_retention(history_s, history_size))
-        self._reloads = bool(reload)
+        self._reloads = flag(reload, "reload")
         self._is_stopped = False
         self._is_hurried = False        # after a second signal, running jobs get no grace time
         self._has_ended = False         # the pool's thread has finished
@@ -214,8 +215,15 @@ def _client_and_queues(messages: Any) -> tuple[ClientBase, list[Any]]:
     return client, queues
 
 
+def _packed_setup(setup: Function | str | None) -> str | bytes | None:
+    try:
+        return None if setup is None else pack(setup)
+    except MalformedError as error:
+        raise MalformedError(f"setup: {error}") from error
+
+
 def _checked_count(count: int, name: str, maximum: int) -> int:
-    if not isinstance(count, int) or not 1 <= count <= maximum:
+    if not isinstance(count, int) or count is True or not 1 <= count <= maximum:
         raise MalformedError(f"{name} must be an integer from 1 to {maximum}, not {count!r}")
     return count
 
@@ -249,7 +257,10 @@ def _checked_retention(time: Time | None, size: int | str | None) -> Retention |
     if size is None:
         return Retention(kept_ms, SIZE_DEFAULT)
     if isinstance(size, str):
-        size = read_size(size)
+        try:
+            size = read_size(size)
+        except MalformedError as error:
+            raise MalformedError(f"the history's size: {error}") from error
     if not isinstance(size, int) or size < SIZE_MIN:
         raise MalformedError("the history's size must be a number of bytes of at least 1M, not "
                              f"{size!r:.100}")

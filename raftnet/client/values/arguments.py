@@ -1,0 +1,93 @@
+"""Checks of an argument's type, for values that would otherwise be misread or fail later.
+
+Each check takes the parameter's name for its error. checks.py has the limits of commands.
+"""
+
+import math
+import os
+from collections.abc import Callable, Iterable
+from typing import Any, TypeVar
+
+from raftnet.errors import MalformedError
+from raftnet.input.quoting import shown
+from raftnet.input.redaction import hide_tokens
+from raftnet.wire.address import parse_address
+
+Item = TypeVar("Item")
+TEXT_TYPES = (str, bytes, bytearray, memoryview)
+_INTEGER_MAX = 0xFFFF_FFFF_FFFF_FFFF
+_TRUE_WORDS = ("1", "on", "t", "true", "y", "yes")
+
+
+class ArgumentTypeError(MalformedError, TypeError):
+    """An argument has the wrong type."""
+
+
+def wrong_type(name: str, expected: str, value: object) -> ArgumentTypeError:
+    """Return the error for a parameter whose value is not what is `expected`."""
+    text = " ".join(hide_tokens(shown(value)).splitlines())
+    return ArgumentTypeError(f"{name} must be {expected}, not {text}")
+
+
+def several(values: Iterable[Item], name: str) -> Iterable[Item]:
+    """Return any iterable but a string, which would be split into its characters."""
+    if isinstance(values, TEXT_TYPES):
+        raise ArgumentTypeError(f"{name} must be a list, not a single string: write "
+                                f"[{hide_tokens(shown(values))}]")
+    if not isinstance(values, Iterable) and not hasattr(values, "__getitem__"):
+        raise wrong_type(name, "a list or another iterable", values)
+    return values
+
+
+def flag(value: object, name: str) -> bool:
+    """Return the truth of a value. A text must say yes or be empty, because "false" is true too."""
+    if isinstance(value, str) and value and value.strip().lower() not in _TRUE_WORDS:
+        raise wrong_type(name, "True or False", value)
+    return bool(value)
+
+
+def checked_integer(number: Any, name: str) -> int:
+    """Return an integer that may be 0, such as an index."""
+    if number is True or not hasattr(number, "__index__") or not 0 <= number <= _INTEGER_MAX:
+        raise wrong_type(name, "a non-negative integer", number)
+    return number
+
+
+def checked_limit(limit: float | None) -> int | None:
+    """Return the `limit` of a call that may do nothing, or None if it is unlimited."""
+    if limit is None or limit == math.inf:
+        return None
+    if isinstance(limit, float) and limit.is_integer():
+        limit = int(limit)
+    return checked_integer(limit, "limit")
+
+
+def checked_address(address: str, name: str) -> str:
+    """Return the address of one node."""
+    if not isinstance(address, str):
+        raise wrong_type(name, 'the address of a node, such as "127.0.0.1:5001"', address)
+    try:
+        parse_address(address)
+    except MalformedError as error:
+        raise MalformedError(hide_tokens(f"{name}: {error}")) from None
+    return address
+
+
+def check_watch_options(from_index: int, local: str | None) -> None:
+    """Check the options that every watch has."""
+    checked_integer(from_index, "from_index")
+    if local is not None:
+        checked_address(local, "local")
+
+
+def checked_path(path: str | bytes | os.PathLike[str], name: str) -> str:
+    """Return the path of a file as a string."""
+    if not isinstance(path, str | bytes | os.PathLike) or not path:
+        raise wrong_type(name, "the path of a file", path)
+    return os.fsdecode(path)
+
+
+def check_callback(function: Callable[..., Any] | None, name: str) -> None:
+    """Refuse a value that is not a function, unless it is None or false."""
+    if function and not callable(function):
+        raise wrong_type(name, "a function or None", function)
