@@ -21,6 +21,7 @@ from typing import (
 from raftnet.client import Client, Endpoint, LeasedMessage, MalformedError
 from raftnet.client.core.endpoint import SecretFiles
 from raftnet.client.running import perform
+from raftnet.client.values.arguments import flag, several, wrong_type
 from raftnet.client.values.checks import queue_name
 from raftnet.client.values.times import Time
 from raftnet.client.workers.application import Application
@@ -102,12 +103,14 @@ class App(Application):
         if not isinstance(defaults, Mapping | None):
             raise TypeError(f"defaults must be a dict of task options, not {defaults!r:.100}")
         self.name = name
-        self.around = list(around)
+        self.around = list(several(around, "around"))
+        if not all(map(callable, self.around)):
+            raise wrong_type("around", "a list of functions", self.around)
         self.headers = headers
-        self._on_commit = on_commit
-        self._qualified_names = qualified_names
+        self._on_commit = flag(on_commit, "on_commit")
+        self._qualified_names = flag(qualified_names, "qualified_names")
         self._signature_class = Signature
-        if not typed:
+        if not flag(typed, "typed"):
             self._signature_class = TaggedSignature
         # The module that creates the app. Pickle looks for the app there (see `__reduce__`).
         self.__module__ = sys._getframe(1).f_globals.get("__name__", "")
@@ -279,7 +282,9 @@ class App(Application):
         """Declare a periodic call, with a rule as for Queue.schedule. Its runs never overlap. Two
         schedules of one task need a `name`. With `skip_missed`, a tick does not run if a newer one
         is waiting."""
-        rule = Rule(every, cron, zone, skip_missed)
+        if name and not isinstance(name, str):
+            raise wrong_type("name", "a string", name)
+        rule = _rule(every, cron, zone, skip_missed)
         self._deployment.schedule(self._call_of(call), name, rule, current_origin())
 
     def set_schedule(self, name: str, call: Call[Any], *, every: Time | None = None,
@@ -287,7 +292,8 @@ class App(Application):
                      skip_missed: bool = False) -> None:
         """Create or replace a schedule in the cluster now. It stays until `remove_schedule`."""
         (call,) = sending.with_headers([self._call_of(call)], self.headers)
-        self._deployment.set_schedule(self.client, name, call, Rule(every, cron, zone, skip_missed))
+        rule = _rule(every, cron, zone, skip_missed)
+        self._deployment.set_schedule(self.client, name, call, rule)
 
     def remove_schedule(self, name: str) -> bool:
         """Remove a schedule of `set_schedule`. Returns False if there is none with this name."""
@@ -326,7 +332,7 @@ class App(Application):
         from raftnet.tasks.testing import TestCluster  # loads the nodes' state machine
         earlier_connection = self._given
         earlier_event_loop = self.event_loop
-        with contextlib.closing(TestCluster(self, eager)) as cluster:
+        with contextlib.closing(TestCluster(self, flag(eager, "eager"))) as cluster:
             self._given = cluster
             self.event_loop = cluster.event_loop
             try:
@@ -443,6 +449,11 @@ def _checked_name(function: Any, name: Any, is_qualified: bool) -> str:
     if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
         raise TypeError(f"{name} is a generator, so a call would not run its body: remove yield")
     return name
+
+
+def _rule(every: Time | None, cron: str | None, zone: str | tzinfo | None,
+          skip_missed: bool) -> Rule:
+    return Rule(every, cron, zone, flag(skip_missed, "skip_missed"))
 
 
 def _split_options(options: dict[str, Any], owner: str) -> tuple[Policy, dict[str, Any]]:

@@ -174,7 +174,7 @@ def _parse_json(data: bytes) -> Any:
 def listed(calls: Iterable[Call[Result_co]]) -> list[Call[Result_co]]:
     """Check that the calls can be enqueued in one transaction, and return them as a list. Raises
     TypeError, or RefusedError if there are too many."""
-    if not isinstance(calls, Iterable):
+    if not isinstance(calls, Iterable) or isinstance(calls, str | bytes):
         raise TypeError(f"expected a list of calls, not {type(calls).__name__}: write "
                         "[task.bind(...), ...]")
     call_list = list(itertools.islice(calls, CALLS_MAX + 1))       # the iterable may be endless

@@ -9,6 +9,7 @@ import contextlib
 import functools
 import importlib
 import json
+from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
 from django.conf import settings
@@ -16,7 +17,7 @@ from django.core.exceptions import ImproperlyConfigured
 
 from raftnet.client import Client, ErrorCode, JobError, LeasedMessage
 from raftnet.client.core.logs import warn
-from raftnet.client.values.checks import milliseconds
+from raftnet.client.values.checks import bounded_milliseconds
 from raftnet.client.values.endings import reason_of
 from raftnet.client.workers.attempts import Policy
 from raftnet.client.workers.loops import in_thread
@@ -66,6 +67,10 @@ _ID_DIGITS_MAX = 19     # any number with this many digits fits into a message's
 _CONNECT_S = 0.1        # how long a forked worker tries to connect before its first job
 
 
+class _SettingError(ImproperlyConfigured, MalformedError):
+    """A time in the backend's OPTIONS is invalid."""
+
+
 class Backend(BaseTaskBackend):
     """The BACKEND of the setting TASKS. docs/django.md lists its OPTIONS."""
 
@@ -75,6 +80,7 @@ class Backend(BaseTaskBackend):
     supports_priority = True
 
     def __init__(self, alias: str, params: dict[str, Any]) -> None:
+        _check_params(alias, params)
         super().__init__(alias, params)
         options = _DEFAULTS | self.options
         if "RETRIES" not in self.options and options["ATTEMPTS"] is None:
@@ -82,22 +88,24 @@ class Backend(BaseTaskBackend):
         self.retries = options["RETRIES"]
         self.modules = options["MODULES"]
         self.on_commit = options["ON_COMMIT"]
-        self.keep_s = milliseconds(options["KEEP"], f"the option KEEP of TASKS[{alias!r}]") / 1000
 
         error_prefix = f"TASKS[{alias!r}] has invalid OPTIONS {self.options!r}"
         unknown_options = options.keys() - _DEFAULTS.keys()
-        if unknown_options or not isinstance(self.modules, list | tuple):
+        if unknown_options or not _are_names(self.modules):
             raise ImproperlyConfigured(f"{error_prefix}: use only {', '.join(_DEFAULTS)}, with a "
                                        "list of module names for MODULES")
         self.first_queue = _first_queue(params.get("QUEUES"))       # see _DjangoApp._owner_name
         if not isinstance(self.on_commit, bool):
             raise ImproperlyConfigured(f"{error_prefix}: ON_COMMIT must be True or False")
         try:
+            self.keep_s = bounded_milliseconds(options["KEEP"], "KEEP", "ttl_ms_max") / 1000
             self.timeout_s = limit_of(options, "TIMEOUT")
             task_options = {name.lower(): value for name, value in options.items()}
             self.policy = policy_of(task_options, error_prefix)
-        except (TypeError, MalformedError) as error:
+        except TypeError as error:
             raise ImproperlyConfigured(str(error)) from None
+        except MalformedError as error:
+            raise _SettingError(f"{error_prefix}: {error}") from None
 
     def bind(self, task: Any, args: Any, kwargs: Any, sent: float | None = None) -> Call[Any]:
         """Return the Call that enqueues a task with these arguments.
@@ -187,6 +195,22 @@ class Backend(BaseTaskBackend):
             raise unknown_task_error(f"{record['task']!r:.200}")
         return task.using(backend=self.alias, queue_name=queue, priority=record["priority"],
                           run_after=datetime_of(record["run_after"]))
+
+
+def _check_params(alias: str, params: dict[str, Any]) -> None:
+    """Check the values that Django's base class reads. It would split a string into queues."""
+    queues = params.get("QUEUES", ())
+    if isinstance(queues, str | bytes) or not isinstance(queues, Iterable):
+        raise ImproperlyConfigured(f"TASKS[{alias!r}] has invalid QUEUES {queues!r:.100}: use a "
+                                   'list of names, such as ["default"]')
+    options = params.get("OPTIONS", {})
+    if not isinstance(options, Mapping):
+        raise ImproperlyConfigured(f"TASKS[{alias!r}] has invalid OPTIONS {options!r:.100}: use a "
+                                   'dict, such as {"KEEP": "1h"}')
+
+
+def _are_names(modules: object) -> bool:
+    return isinstance(modules, list | tuple) and all(isinstance(name, str) for name in modules)
 
 
 def _first_queue(queues: Any) -> str:

@@ -9,7 +9,7 @@ from uuid import UUID
 
 from raftnet.client import MalformedError
 from raftnet.client.core.coroutines import mark_as_async
-from raftnet.client.values.checks import milliseconds, queue_name, tag_text
+from raftnet.client.values.checks import check_ids, milliseconds, queue_name, tag_text
 from raftnet.tasks import headers, sending
 from raftnet.tasks.calls import Call, Options
 from raftnet.tasks.job import Connected, TaskJob, missing_attribute
@@ -80,14 +80,14 @@ class BaseTask(Generic[Parameters, Result]):
         """Enqueue a call with these arguments, which `bind` checks."""
         call = self.bind(*args, **kwargs)
         (id,) = sending.send(self.app, [call], is_single=True)
-        return self.job(id)
+        return self._job(id)
 
     async def aenqueue(self, /, *args: Parameters.args,
                        **kwargs: Parameters.kwargs) -> TaskJob[Result]:
         """`enqueue` for asyncio."""
         call = self.bind(*args, **kwargs)
         (id,) = await sending.asend(self.app, [call], is_single=True)
-        return self.job(id)
+        return self._job(id)
 
     def job(self, id: int | str) -> TaskJob[Result]:
         """Return the job with this id in the task's queue. This sends no request."""
@@ -95,6 +95,10 @@ class BaseTask(Generic[Parameters, Result]):
             if not (id.isascii() and id.strip().isdigit() and len(id) < 30):
                 raise MalformedError(f"a job's id must be a number, not {id!r:.100}: pass job.id")
             id = int(id)
+        check_ids([id])
+        return self._job(id)
+
+    def _job(self, id: int) -> TaskJob[Result]:
         return TaskJob(self.options["queue"], id, self.app, self._signature)
 
 

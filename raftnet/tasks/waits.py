@@ -13,6 +13,7 @@ from typing import Any, Literal, TypeVar, overload
 
 from raftnet.client import JobError, MalformedError
 from raftnet.client.core.logs import warn
+from raftnet.client.values.arguments import flag
 from raftnet.client.values.storedsteps import expanded
 from raftnet.client.values.times import FORMS, Time, to_seconds
 from raftnet.tasks.calls import Call
@@ -145,7 +146,7 @@ def gather(name: str, calls: Iterable[Call[Any]], errors: bool = False, *,
     """Enqueue each call exactly once, wait for all as `sleep` waits, and return their results in
     order. Raises ChildError if one has failed; with `errors`, a JobError takes its place. After
     `timeout`, it cancels the children that are not running, and raises TimeoutError."""
-    call_list = checked_calls(calls)
+    call_list, errors = checked_calls(calls), flag(errors, "errors")
     return _wait("gather", name,
                  lambda run, key: _check_gather(run, key, call_list, errors, timeout))
 
@@ -161,7 +162,7 @@ async def agather(name: str, calls: Iterable[Call[Result]], errors: bool, *,
 async def agather(name: str, calls: Iterable[Call[Any]], errors: bool = False, *,
                   timeout: Timeout = None) -> list[Any]:
     """`gather` for async tasks."""
-    call_list = checked_calls(calls)
+    call_list, errors = checked_calls(calls), flag(errors, "errors")
     return await _await("gather", name,
                         lambda run, key: _check_gather(run, key, call_list, errors, timeout))
 

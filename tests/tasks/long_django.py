@@ -9,6 +9,7 @@ import sys
 import tempfile
 import unittest
 from datetime import UTC, datetime, timedelta
+from pathlib import Path
 from unittest import mock
 
 import django
@@ -18,7 +19,7 @@ from django.test import override_settings
 
 from raftnet.client import Client, MalformedError
 from raftnet.client.values.tracebacks import candidates
-from raftnet.tasks.django import Backend, app, exceptions, task_backends
+from raftnet.tasks.django import _DEFAULTS, Backend, app, exceptions, task_backends
 from tests.documents import blocks
 from tests.support.secretfiles import secret_file
 from tests.systems import long_frameworks
@@ -268,6 +269,14 @@ class InMemoryTest(Cases, unittest.TestCase):
                 Backend("default", {"OPTIONS": options})
         with self.assertRaisesRegex(MalformedError, "KEEP"):
             Backend("default", {"OPTIONS": {"KEEP": "long"}})
+        for option in _DEFAULTS:
+            for value in ("long", -1, [7], Path("1d")):
+                with self.assertRaisesRegex(ImproperlyConfigured, f"(?i)}}: .*{option}"):
+                    Backend("default", {"OPTIONS": {option: value}})
+        for name in ("QUEUES", "OPTIONS"):
+            for value in ("shop", None, True):
+                with self.assertRaisesRegex(ImproperlyConfigured, f"invalid {name}"):
+                    Backend("default", {name: value})
         with (mock.patch.object(task_backends["default"], "modules", []),
               mock.patch.dict(sys.modules),
               self.assertRaisesRegex(ImproperlyConfigured, "option MODULES")):
