@@ -16,7 +16,7 @@ from raftnet.client.aio.acks import AsyncAcks
 from raftnet.client.aio.runner import AsyncRunner
 from raftnet.client.calls import leases
 from raftnet.client.calls.acks import Confirm
-from raftnet.client.calls.consuming import FULL_WAIT_S, ConsumeLoop
+from raftnet.client.calls.consuming import EXTENDS, FULL_WAIT_S, ConsumeLoop
 from raftnet.client.calls.steps import Command, Items, Steps
 from raftnet.client.core.logs import warn
 from raftnet.client.core.process import FORKED, this_process
@@ -185,14 +185,16 @@ class _LeaseKeeper:
             self._task = self.link.loop.create_task(self._extend(), name="raftnet leases")
 
     async def _extend(self) -> None:
+        # A running process of 0.3.0 may load this module, and has only the fixed interval.
+        every_s = self._consuming.extend_every_s
         while self._held:
-            await asyncio.sleep(self._consuming.extension_pause_s)
+            await asyncio.sleep(getattr(self._consuming, "extension_pause_s", every_s))
             if self._client._links is not self.links:   # the client was closed
                 return
             self._acks.post()           # those whose session has failed during a long job
             for command in self._held.extensions():
                 try:
-                    await self.links.run_extension(command, self._consuming.lease_s)
+                    await self.links.run_extension(command, every_s * EXTENDS)
                 except RaftnetError as error:
                     self._held.extension_failed(error)
 

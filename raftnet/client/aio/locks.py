@@ -106,8 +106,10 @@ class _Renewer:
 
     async def _run(self) -> None:
         claim, problem = self._claim, None
+        # A running process of 0.3.0 may load this module, and has only the fixed interval.
+        pause_s = getattr(self._lock, "_renewal_pause_s", lambda *_: self._lock._renew_every_s)
         while True:
-            await asyncio.sleep(self._lock._renewal_pause_s(claim, problem))
+            await asyncio.sleep(pause_s(claim, problem))
             left_s, problem = claim.sure_until - clock(), None
             if left_s > 0:
                 try:
