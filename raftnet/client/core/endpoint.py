@@ -52,6 +52,8 @@ class Endpoint:
 
     def at(self, servers: Iterable[str]) -> Self:
         """Return the same cluster at these addresses, following redirects."""
+        if isinstance(servers, str | bytes):
+            raise MalformedError("servers must be a list of addresses, not a single string")
         return replace(self, servers=tuple(servers), redirect=True)
 
     def only(self, address: str) -> Self:

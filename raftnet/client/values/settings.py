@@ -82,7 +82,7 @@ def setting_value(name: str, value: Any) -> tuple[int, int | bytes]:
         raise MalformedError(f"unknown setting {shown(name)}; the settings are {', '.join(NAMES)}")
     setting = NAMES[known]
     if setting == Setting.DEAD_LETTER:
-        return setting, b"" if value in (None, "", b"") else queue_name(value)
+        return setting, b"" if value in (None, "", b"") else queue_name(value, name)
     if setting in TIMES:
         return setting, milliseconds(value, name)
     if setting == Setting.RATE_PER_DAY:

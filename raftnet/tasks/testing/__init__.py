@@ -21,6 +21,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any, TypeVar
 
 from raftnet.client import Cancelled, Client, LeasedMessage, Listed, MalformedError
+from raftnet.client.values.arguments import flag
 from raftnet.client.values.checks import milliseconds
 from raftnet.client.values.endings import ACK, CANCELLED, Ending, is_request
 from raftnet.client.values.receipts import is_acknowledged, settle
@@ -150,6 +151,7 @@ class TestCluster(Connection):
         Reject and Retry are not raised.
         """
         end_ms = self._memory.time_ms + milliseconds(time, "time")
+        raises = flag(raises, "raises")
         self._active_runs.append(None)
         try:
             _call_outside_event_loop(lambda: self._run_until(end_ms, raises))
