@@ -19,6 +19,7 @@ from raftnet.client.calls.consuming import ConsumeLoop, LoopSteps
 from raftnet.client.calls.heldleases import HeldLeases
 from raftnet.client.core.logs import warn
 from raftnet.client.running import perform
+from raftnet.client.values.arguments import flag
 from raftnet.client.values.checks import message_data, milliseconds
 from raftnet.client.values.options import Delay, Tag
 from raftnet.client.values.payloads import messages_or_json
@@ -53,10 +54,9 @@ class MemoryQueue(Queue):
                        priority: int = 0, delay_s: Delay = 0.0, ttl_s: Time = 0.0,
                        refusals: bool = False, *, json: object = ..., group: Tag | None = None,
                        keep_s: Time = 0.0) -> Iterator[int | RefusedError]:
-        super().enqueue_stream([], refusals=refusals)       # checks the flag, and sends nothing
         stream = messages_or_json(messages, json)
         encode = enqueues.stream_encoder(self._name, priority, delay_s, ttl_s, group, keep_s)
-        return self._ids(stream, encode, refusals)
+        return self._ids(stream, encode, flag(refusals, "refusals"))
 
     def _ids(self, messages: Iterable[str | bytes | None], encode: Callable[[bytes], bytes],
              refusals: bool) -> Iterator[int | RefusedError]:
