@@ -344,7 +344,8 @@ class Queue:
 
     def promote(self, ids: Iterable[int] | int, *, delay: Delay = 0) -> IdOutcomes:
         """Make these delayed messages ready now, or after `delay`. Returns a dict that has
-        "promoted", "ready", "leased", "behind" or "unknown" for each id."""
+        "promoted", "ready", "leased", "behind" or "unknown" for each id. The time to live of a
+        message that waits for a retry keeps running, so it may expire before its new time."""
         return self._perform(by_id.promote(self._caller, self._name, ids, delay))
 
     # --- the queue as a whole
@@ -353,7 +354,10 @@ class Queue:
         """Change the settings that are given, by the names that `configure` of the command line
         has: dead_letter="failed", delivery_limit=5, ttl="1h", max_messages=1000, max_bytes="64M",
         overflow="dead-letter", dedup_window=300, backoff=1, backoff_max="10m", expired="drop",
-        group_limit=1, max_leased=4, rate="100/m" (a number is per second), paused=True."""
+        group_limit=1, max_leased=4, rate="100/m" (a number is per second), paused=True.
+
+        Expired messages are dropped unless `dead_letter` is set, also with expired="dead-letter".
+        """
         return self._perform(queues.configure(self._name, settings))
 
     def pause(self) -> None:
