@@ -72,7 +72,8 @@ class Producer(LoadThread):
 class Worker:
     """A consumer or a pool, in a process that can be killed and started again."""
 
-    def __init__(self, path, *arguments):
+    def __init__(self, path, *arguments, checkout=ROOT):
+        self._checkout = checkout
         self.log = Path(f"{path}.log")
         self._pids = Path(f"{path}.pids")
         self._arguments = arguments
@@ -83,7 +84,7 @@ class Worker:
         self._pids.unlink(missing_ok=True)      # an orphan may still write to the old file
         with self._pids.open("ab") as pids, self.log.open("ab") as log:
             self._process = subprocess.Popen(
-                [sys.executable, *self._arguments], cwd=ROOT, stdout=pids, stderr=log,
+                [sys.executable, *self._arguments], cwd=self._checkout, stdout=pids, stderr=log,
                 preexec_fn=die_with_parent)  # noqa: PLW1509  # it only calls prctl
 
     def kill(self):

@@ -2,7 +2,8 @@
 
 plans.py draws the options of pools, queues, tasks and calls together. application.py declares a
 plan's tasks. running.py runs the plan twice: undisturbed, and with database transactions, deploys,
-older application code, cancelled neighbours and outages. verdict.py compares the two runs.
+older application code, cancelled neighbours and outages. verdict.py compares the two runs, and
+retries.py judges the retries of each job.
 """
 
 from tests import folder_loader

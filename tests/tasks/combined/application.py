@@ -10,7 +10,7 @@ import django
 from django.conf import settings
 
 import raftnet.tasks
-from raftnet import Cancelled
+from raftnet import Cancelled, Retry
 from raftnet.tasks import asleep, astep, current, sleep, step, then
 from tests.tasks.combined import plans, world
 from tests.tasks.generated import durable
@@ -36,6 +36,7 @@ settings.configure(
 django.setup()
 
 from raftnet.tasks.django import app, base
+from tests.tasks.combined import callers
 
 _generated = durable.Tasks(raftnet.tasks, app, world)
 
@@ -59,6 +60,23 @@ async def async_neighbour(_):
     await asyncio.Event().wait()
 
 
+@app.task(queue="shop")
+def django_neighbour(_, caller):
+    """Make queries below Django's code, until a cancel interrupts them."""
+    def wait():
+        try:
+            world.record("run")
+            while True:
+                callers.Row.objects.count()
+                time.sleep(_POLL_S)
+        except Cancelled:
+            callers.Row.objects.all().delete()
+            world.record("cleanup")
+            raise
+
+    getattr(callers, caller)(wait)
+
+
 def on_failure(job, _):
     world.record("effect", name="on_failure", headers=job.headers)
 
@@ -69,6 +87,14 @@ async def _pass_gate(is_async):
             await asyncio.sleep(_POLL_S)
         else:
             time.sleep(_POLL_S)  # noqa: ASYNC251  # a plain task has no event loop
+
+
+def _raise_retry(kind):
+    if kind == "without a delay":
+        raise Retry
+    if kind == "with a delay":
+        raise Retry(0.01)
+    raise Retry(0.01) from ConnectionError("not yet")
 
 
 class _GatedRun(durable.Run):
@@ -90,14 +116,26 @@ class Script:
 
     async def run(self):
         world.record("run")
-        return [await getattr(self, action.verb)(f"{self.path}/{place}", action)
+        return [await self._perform(f"{self.path}/{place}", action)
                 for place, action in enumerate(self.actions)]
+
+    async def _perform(self, name, action):
+        method = getattr(self, action.verb)
+        if action.caller == "task":
+            return await method(name, action)
+        return getattr(callers, action.caller)(lambda: durable.drive(method(name, action)))
 
     async def effect(self, name, action):
         world.record("effect", name=name, headers=current().headers)
         if action.has_gate:
             await _pass_gate(self.is_async)
-        if world.is_unlucky(name.replace("/", " "), action.failures):
+        label = name.replace("/", " ")
+        for number, kind in enumerate(action.requests):
+            if world.is_unlucky(f"{label} request {number}", 1):
+                world.record("retry", name=name)
+                _raise_retry(kind)
+        if world.is_unlucky(label, action.failures):
+            world.record("failure", name=name)
             raise OSError("flaky")
         return name
 

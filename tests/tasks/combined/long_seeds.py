@@ -11,15 +11,18 @@ import json
 import os
 import random
 import sys
+import tempfile
 from concurrent.futures import ProcessPoolExecutor
 
 from raftnet.client import Client
 from tests.sharding.stores import clusters_of
 from tests.support.secretfiles import secret_file
 from tests.tasks.combined import plans, world
+from tests.upgrade import programs
+from tools.processes import ROOT
 
 
-def _check_plan(seed, arguments):
+def _check_plan(seed, arguments, release):
     """Return the number of calls and the problems. A process can load only one plan's tasks."""
     os.environ[world.PLAN] = json.dumps([seed, arguments.rounds, arguments.series])
     from tests.tasks.combined import application, running, verdict
@@ -35,7 +38,7 @@ def _check_plan(seed, arguments):
                     servers = operator.create_token("app", prefix="shop")
             with Client(servers, running.WAIT_S) as client:
                 application.app.attach(client)
-                run = running.Run(cluster, servers, is_disturbed)
+                run = running.Run(cluster, servers, is_disturbed, release)
                 try:
                     run.run()
                 except Exception as error:
@@ -53,6 +56,13 @@ def _check_options_of_django():
     assert set(map(str.lower, _DEFAULTS)) == {*plans.POLICY, *plans.NOT_DRAWN["django"]}
 
 
+def _unpack_release(folder):
+    """Put the newest release into the folder, with today's tests for its pools to load."""
+    programs.unpack(programs.RELEASES[-1], folder)
+    os.symlink(os.path.join(ROOT, "tests"), os.path.join(folder, "tests"))
+    return folder
+
+
 def main():
     parser = argparse.ArgumentParser(prog="python3 -m tests.tasks.combined.long_seeds",
                                      description=__doc__.split("\n")[0])
@@ -61,11 +71,16 @@ def main():
     parser.add_argument("--rounds", type=int, default=8, help="in each plan (default: 8)")
     parser.add_argument("--series", type=int, default=15, help="tasks in each round (default: 15)")
     parser.add_argument("--nodes", type=int, default=3)
+    parser.add_argument("--beside-release", action="store_true",
+                        help="also run a pool of the newest release in each round")
     arguments = parser.parse_args()
     seeds = range(arguments.first, arguments.first + arguments.count)
     total = failed = 0
-    with ProcessPoolExecutor(3, max_tasks_per_child=1) as processes:
-        outcomes = processes.map(functools.partial(_check_plan, arguments=arguments), seeds)
+    with (tempfile.TemporaryDirectory(prefix="raftnet-") as folder,
+          ProcessPoolExecutor(3, max_tasks_per_child=1) as processes):
+        release = _unpack_release(folder) if arguments.beside_release else None
+        check = functools.partial(_check_plan, arguments=arguments, release=release)
+        outcomes = processes.map(check, seeds)
         for seed, (calls, problems) in zip(seeds, outcomes, strict=True):
             total += calls
             failed += bool(problems)

@@ -9,6 +9,8 @@ from typing import NamedTuple
 
 SHORT_TTL_S = 2
 TIMEOUT_S = 5           # of the pools; an outage lasts longer
+RETRY_KINDS = ("with a delay", "without a delay", "from an error")
+DJANGO_CALLERS = ("manager", "post_save")       # functions of callers.py
 DISTURBANCES = ("deploy", "older code", "cancel", "outage")
 
 POOL = {"concurrency": [4, 30, 30], "prefetch": [3, "auto"], "processes": [2], "max_jobs": [60],
@@ -27,6 +29,7 @@ TASK = POLICY | {"priority": [3], "ttl": ["1h"], "on_failure": [True]}
 CALL = {"priority": [0, 7], "ttl": ["2h"], "keep": [0, "3h"], "delay": [0.05, 0.7],
         "at": [0.5], "group": [True], "dedup": [True], "unique": [True], "time_limit": ["8m"],
         "headers": [{"tenant": "ada"}]}
+BESIDE_RETRY = {"retries": [1, 2], "backoff": ["20ms"]}     # a second chance for these options
 DJANGO_CALL = {"priority": [-100, 50], "run_after": [0.5]}
 
 NOT_DRAWN = {
@@ -54,6 +57,8 @@ class Action(NamedTuple):
     verb: str
     failures: int
     has_gate: bool      # a disturbance can happen in the middle of it
+    requests: tuple[str, ...] = ()      # of RETRY_KINDS; each is raised once, before the failures
+    caller: str = "task"                # or one of DJANGO_CALLERS, which then calls the method
 
 
 class Series(NamedTuple):
@@ -98,6 +103,9 @@ def draw(seed, round_count, series_per_round):
     for name, values in NEWER_POOL.items():
         for round in rounds:
             round.pool.update(_options(chance, {name: values}, share=0.5))
+    for round in rounds:
+        for series in round.series:
+            series.actions[:] = [_varied(chance, series, action) for action in series.actions]
     return rounds
 
 
@@ -128,6 +136,22 @@ def _series(chance, name, queue):
                   paths=[f"{name}.{call}{suffix}" for call in range(chance.randint(1, 4))],
                   transaction=transaction,
                   has_rollback=transaction != "none" and chance.random() < 0.3)
+
+
+def _varied(chance, series, action):
+    """Return the action, perhaps with Retry exceptions, and below Django's code."""
+    if action.verb in ("generated", "sleep", "then") or series.may_expire:
+        return action
+    # A deploy uses one of a workflow's attempts, so Retry could bring it to its limit in one run.
+    could_reach_limit = "step" in action.verb and "attempts" in series.task_options
+    if not could_reach_limit and chance.random() < 0.5:
+        requests = tuple(chance.choices(RETRY_KINDS, k=chance.randint(1, 3)))
+        action = action._replace(requests=requests, failures=chance.choice([action.failures, 1]))
+        for name, value in _options(chance, BESIDE_RETRY, share=0.6).items():
+            series.task_options.setdefault(name, value)
+    if not series.is_async and chance.random() < 0.5:
+        action = action._replace(caller=chance.choice(DJANGO_CALLERS))
+    return action
 
 
 def _call_options(chance, transaction):

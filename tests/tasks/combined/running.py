@@ -12,7 +12,7 @@ from unittest import mock
 
 from tests.jobs.long_crash import Worker
 from tests.tasks.combined import application, calling, plans, world
-from tools.processes import wait_until
+from tools.processes import ROOT, wait_until
 
 WAIT_S = 240
 SHARED_QUEUES = ["shop", "shop/parts"]      # of follow-ups, neighbours and children
@@ -21,7 +21,7 @@ _SOON_MS = 900_000  # longer than any drawn lease, and shorter than a long ttl
 
 
 class Pool(Worker):
-    def __init__(self, path, servers, round):
+    def __init__(self, path, servers, round, checkout):
         flags = [f"--queue={name}" for name in [*round.queues, *SHARED_QUEUES]]
         for name, value in round.pool.items():
             flag = name.removesuffix("_s").replace("_", "-")
@@ -30,7 +30,8 @@ class Pool(Worker):
             else:
                 flags.append(f"--{flag}={value}")
         super().__init__(path, "mqclient.py", "work", f"{application.__name__}:app", "-s", servers,
-                         f"--timeout={plans.TIMEOUT_S}", "--log-format=json", *flags)
+                         f"--timeout={plans.TIMEOUT_S}", "--log-format=json", *flags,
+                         checkout=checkout)
 
     def await_start(self):
         wait_until(lambda: self.check_running() or "started" in self.log.read_text(), WAIT_S,
@@ -51,9 +52,12 @@ class Pool(Worker):
 
 
 class Run:
-    """`ids` has the job of each call, and `journal` the lines that the jobs have recorded."""
+    """`ids` has the job of each call, and `journal` the lines that the jobs have recorded.
 
-    def __init__(self, cluster, servers, is_disturbed):
+    If `release` is the folder of a release, one of its pools works beside those of each round."""
+
+    def __init__(self, cluster, servers, is_disturbed, release=None):
+        self._release = release
         self.client = application.app.client
         self.ids, self.journal, self.pools = {}, [], []
         self._cluster, self._servers, self._is_disturbed = cluster, servers, is_disturbed
@@ -70,6 +74,8 @@ class Run:
     def _run_round(self, round):
         for name, settings in round.queues.items():
             self.client.queue(name).configure(**settings)
+        if self._release:
+            released_pool = self._start_pool(round, checkout=self._release)
         if self._is_disturbed:
             world.file("gate").touch()
             {"deploy": self._deploy, "older code": self._deploy, "cancel": self._cancel,
@@ -78,12 +84,18 @@ class Run:
             self._start_pool(round)
             self._call_all(round)
         wait_until(lambda: self._is_over(round), WAIT_S, f"the jobs of {list(round.queues)} end")
+        # No cancel interrupts a job in a thread, or below Django's code in a release.
+        if self._is_disturbed and "concurrency" not in round.pool and not self._release:
+            for caller in plans.DJANGO_CALLERS:
+                self._stop(self._start_neighbour(application.django_neighbour, caller))
         self.pools[-1].terminate()
+        if self._release:
+            released_pool.terminate()
         for pool in self.pools:
             pool.await_exit()
 
-    def _start_pool(self, round, is_older=False):
-        pool = Pool(world.file(f"pool-{len(self.pools)}"), self._servers, round)
+    def _start_pool(self, round, is_older=False, checkout=ROOT):
+        pool = Pool(world.file(f"pool-{len(self.pools)}"), self._servers, round, checkout)
         with mock.patch.dict(os.environ, {world.OLDER_CODE: "1" if is_older else ""}):
             pool.start()
         self._cleanups.callback(pool.kill)
@@ -107,15 +119,22 @@ class Run:
 
     def _cancel(self, round):
         self._start_pool(round)
-        is_first = not any(path.startswith("neighbour") for path in self._started)
+        is_first = not any(path.startswith("neighbour async") for path in self._started)
         task = application.async_neighbour if is_first else application.neighbour
-        path = f"neighbour {task.name}"
-        job = task.enqueue(path)
-        wait_until(lambda: self._read_journal() and path in self._started, WAIT_S, "it starts")
+        job = self._start_neighbour(task)
         self._bring_to_gate(round)
+        self._stop(job)
+        world.file("gate").unlink()
+
+    def _start_neighbour(self, task, *arguments):
+        path = f"neighbour {task.name} {len(self._started)}"
+        job = task.enqueue(path, *arguments)
+        wait_until(lambda: self._read_journal() and path in self._started, WAIT_S, "it starts")
+        return job
+
+    def _stop(self, job):
         job.cancel(running=True)
         assert self.client.queue(job.queue).job(job.id).outcome(WAIT_S) == ("failed", b"cancelled")
-        world.file("gate").unlink()
 
     def _outage(self, round):
         self._start_pool(round)

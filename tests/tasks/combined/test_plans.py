@@ -26,3 +26,13 @@ class PlansTest(unittest.TestCase):
         for kind, options in EXISTING.items():
             with self.subTest(kind):
                 self.assertCountEqual(options, [*drawn[kind], *plans.NOT_DRAWN[kind]])
+
+    def test_retry_meets_retries_backoff_and_djangos_callers(self):
+        drawn = set()
+        for round in plans.draw(seed=1, round_count=16, series_per_round=30):
+            for series in round.series:
+                if series.task_options.get("retries") and "backoff" in series.task_options:
+                    for action in series.actions:
+                        if action.requests and action.failures:
+                            drawn.update([*action.requests, action.caller])
+        self.assertCountEqual(drawn, [*plans.RETRY_KINDS, *plans.DJANGO_CALLERS, "task"])

@@ -7,6 +7,7 @@ from collections import Counter, defaultdict
 from tests.tasks.combined import world
 from tests.tasks.combined.application import ROUNDS
 from tests.tasks.combined.calling import ROLLED_BACK
+from tests.tasks.combined.retries import Retries
 from tests.tasks.generated import verdict as generated
 
 _KEY = re.compile(r"shop(?:/parts|/\d+[ab])?/(?P<kind>[^/]+)/(?P<id>[^/]+).*")
@@ -23,11 +24,13 @@ class Facts:
         self.by_path = defaultdict(Counter)
         self.problems = []
         self._run = run
+        self._attempts = [attempt for pool in run.pools for attempt in pool.jobs()]
         self._paths = {line["id"]: line["path"] for line in run.journal}
         self._paths |= {id: path for path, id in run.ids.items()}
         started = {line["path"] for line in run.journal}
         self.expired = {path for _, series in _SERIES.values() if series.may_expire
                         for path in series.paths if path not in started}
+        self.met_release = set()        # the paths whose outcome depends on their pools' versions
         self._add_effects()
         self._add_messages()
         self._add_keys()
@@ -36,16 +39,17 @@ class Facts:
         for round, series in _SERIES.values():
             self._add_outcomes(series)
             self._check_order(round, series)
+            self._check_retries(round, series)
+        self._check_cleanups()
 
     def _add_effects(self):
         for line in self._run.journal:
             if line["event"] == "effect":
                 self.by_path[line["path"]][f"effect {line['name']} {line['headers']}"] += 1
-        for pool in self._run.pools:
-            for attempt in pool.jobs():
-                if attempt["task"].startswith("raftnet.") and attempt["outcome"] == "done":
-                    # Each uses the rate and the room of its queue.
-                    self.by_path["raftnet's own jobs"][attempt["task"]] += 1
+        for attempt in self._attempts:
+            if attempt["task"].startswith("raftnet.") and attempt["outcome"] == "done":
+                # Each uses the rate and the room of its queue.
+                self.by_path["raftnet's own jobs"][attempt["task"]] += 1
 
     def _add_messages(self):
         client = self._run.client
@@ -67,6 +71,8 @@ class Facts:
                 markers += 1
             elif kind in ("steps", "events") and self.by_path[path]["dead letter"]:
                 continue        # a redrive needs them
+            elif kind == "steps":
+                self.problems.append(f"{path} has left the key {key}")
             elif kind not in _IGNORED_KINDS and path is not None:
                 self.by_path[path][f"key left: {kind}"] += 1
         if markers > sum(series.has_rollback for _, series in _SERIES.values()):
@@ -90,13 +96,38 @@ class Facts:
             if runs != sorted(runs):
                 self.problems.append(f"the group {series.name} ran in the order {runs}")
 
+    def _check_retries(self, round, series):
+        if series.actions[0].verb == "generated":
+            return
+        for path in set(series.paths) - self.expired:
+            retries = Retries(series, round.queues[series.queue], self._run.journal, path)
+            if retries.has_met_release:
+                self.met_release.add(path)
+            log = {attempt["attempt"]: attempt for attempt in self._attempts
+                   if attempt["id"] == self._run.ids[path] and attempt["outcome"] == "retry"}
+            is_dead = bool(self.by_path[path]["dead letter"])
+            self.problems += [f"{path}: {problem}{_circumstances(path)}"
+                              for problem in retries.problems(is_dead, log)]
+
+    def _check_cleanups(self):
+        for path in self._paths.values():
+            if path.startswith("neighbour django"):
+                events = [line["event"] for line in self._run.journal if line["path"] == path]
+                if events != ["run", "cleanup"]:
+                    self.problems.append(f"{path} has recorded {events} at its cancel")
+
 
 def problems(calm, disturbed):
     """Yield the faults of either run, and the differences between them."""
     yield from (f"undisturbed: {problem}" for problem in calm.problems)
     yield from (f"disturbed: {problem}" for problem in disturbed.problems)
     excused = calm.expired | disturbed.expired | {ROLLED_BACK, None}
+    met_release = calm.met_release | disturbed.met_release
+    if met_release:
+        excused.add("raftnet's own jobs")       # which include calls of on_failure
     for path in sorted((calm.by_path.keys() | disturbed.by_path.keys()) - excused):
+        if path.partition("/")[0] in met_release:       # such a job, or one of its follow-ups
+            continue
         lost = calm.by_path[path] - disturbed.by_path[path]
         extra = disturbed.by_path[path] - calm.by_path[path]
         if (lost or extra) and not path.startswith("neighbour"):

@@ -12,6 +12,7 @@ import random
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from raftnet import VERSION
 from raftnet.tasks.steps import running
 from tests.tasks.generated import programs, reference
 
@@ -30,7 +31,7 @@ def record(event, **fields):
     run = running()
     job = run.job
     line = {"event": event, "path": job.args[0], "id": job.id, "queue": job.queue,
-            "delivery": run.message.delivery, **fields}
+            "delivery": run.message.delivery, "attempt": job.attempt, "version": VERSION, **fields}
     with file("journal").open("a") as journal:
         journal.write(json.dumps(line) + "\n")
 
