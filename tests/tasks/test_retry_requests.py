@@ -167,3 +167,16 @@ class CostTest(RetryCase):
 
     def test_exceptions_alone_send_no_transaction(self):
         self.assertEqual(self.writes_of([FAILURE] * 9, retries=3, backoff="1s"), 0)
+
+    def test_a_workflow_without_retries_or_backoff_stores_no_count(self):
+        @self.app.task
+        def workflow():
+            step("charge", int)
+            raise POLL
+
+        job = workflow.enqueue()
+        self.cluster.run("5m", raises=False)
+        self.assertEqual(job.state(), "pending")
+        stored = b"".join(value for _, _, value in self.client.kv_list(f"shop/steps/{job.id}"))
+        self.assertIn(b"charge", stored)
+        self.assertNotIn(b"retry requests", stored)

@@ -26,7 +26,7 @@ class Retries:
         return any(line["event"] == "retry" and line["version"] != VERSION for line in self._lines)
 
     def problems(self, is_dead, log):
-        """Yield the broken rules. `log` has the lines of the pools about this job, by attempt."""
+        """Yield the broken rules. `log` has the pools' lines about its retries, by attempt."""
         must_die = False
         used = Counter()        # by action, because each stored step starts the count again
         for count, line in enumerate(self._lines, 1):
@@ -37,7 +37,7 @@ class Retries:
             must_die = count == self._options.get("attempts")
             if line["event"] == "failure":
                 must_die = must_die or self._is_final(used[line["name"]])
-                if not must_die:
+                if not must_die and line["attempt"] in log:
                     yield from self._check_backoff(line, used[line["name"]], log[line["attempt"]])
         if is_dead != must_die:
             events = [line["event"] for line in self._lines]
