@@ -83,7 +83,7 @@ class ThreeShardsTest(Case):
                 self.connect(servers).kv_put(f"{root}/key", "v")
                 self.assertEqual(self.connect(servers).kv_get(f"{root}/key").text, "v")
                 self.assertEqual(len(list(self.connect(servers).kv_list(f"{root}/key"))), 1)
-                ids = list(self.connect(servers).queue(f"{root}/new").enqueue_stream("ab"))
+                ids = list(self.connect(servers).queue(f"{root}/new").enqueue_stream(["a", "b"]))
                 self.assertEqual(len(ids), 2)
                 with self.connect(servers).watch(queue=f"{root}/new") as watching:
                     self.assertEqual(watching.take(HANG_S).version, 2)
