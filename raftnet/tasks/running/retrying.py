@@ -1,36 +1,23 @@
-"""Cases in which attempts are not counted in the usual way.
+"""Retries a job that this worker cannot start, without using one of its attempts.
 
-The nodes count every failed delivery, and client/workers/attempts.py decides from that count
-whether a job is retried. But a job that a worker cannot start must use no attempt, and a Retry must
-use none of the task's `retries`. A workflow's count also starts again with each stored step, and
-omits the attempts that a shutdown has ended. In these cases, the worker applies the queue's retry
-settings itself.
+The nodes count every failed delivery, so the worker releases such a job instead, and applies the
+queue's retry settings itself. Django's backend imports this module late, also in a running process
+of an older release (formerlayout.py).
 """
 
-import contextlib
 import time
 
 from raftnet.client import LeasedMessage, RaftnetError
 from raftnet.client.calls.retrying import may_heal
-from raftnet.client.values.endings import FULL_DELAY_S, Ending, ending_after, is_request
+from raftnet.client.values.endings import FULL_DELAY_S, Ending, ending_after
 from raftnet.client.values.settings import Settings
 from raftnet.client.values.unstarted import Unstarted
-from raftnet.client.workers.attempts import Policy
-from raftnet.tasks.workflows.checkpoints import (
-    DAY_S,
-    FORGIVEN,
-    RETRY_REQUESTS,
-    Checkpoints,
-    Leaving,
-)
+from raftnet.tasks.workflows.checkpoints import DAY_S
 from raftnet.wire.reservedkeys import JobKeys
 
 _DOUBLINGS_MAX = 63
 _UNCOUNTED_DELAY_S = FULL_DELAY_S       # as short as the delay when the nodes' memory is full
 _UNKNOWN_TASK_MARK = "raftnet_unknown_task"
-
-
-# --- a job that this worker cannot start
 
 
 def unknown_task_error(quoted_name: str) -> LookupError:
@@ -77,83 +64,13 @@ def _count_unstarted(message: LeasedMessage, reason: str) -> Ending:
     if 0 < settings["delivery_limit"] <= deliveries:
         client.execute([{"delete": key}])
         return Ending("reject", 0.0, reason)
-    delay_s = _backoff_s(settings, deliveries)
+    delay_s = backoff_s(settings, deliveries)
     record = Unstarted(deliveries, reason, time.time() + delay_s)
     client.execute([{"put": key, "json": record._asdict(), "ttl": delay_s + DAY_S}])
     return Ending("release", delay_s, reason)
 
 
-# --- attempts that use no retry
-
-
-def forgive_this_attempt(store: Checkpoints) -> None:
-    """Let the current attempt count neither towards the task's retries nor towards its backoff."""
-    store.note({FORGIVEN: store.entries.get(FORGIVEN, 0) + 1})
-
-
-def count_failure(store: Checkpoints, error: BaseException) -> None:
-    """Tell the job's Control how many earlier attempts do not count for this exception. If it is a
-    Retry, later exceptions will not count this attempt.
-
-    If a step was stored in attempt 4, for example, a failure of that attempt counts as the first.
-    """
-    control = store.control
-    with contextlib.suppress(Leaving):      # if the read fails, nothing is forgiven
-        if is_request(error) and ending_after(error).verb == "nack":
-            control.forgiven = _count_retry_request(store)
-        else:
-            control.forgiven = _forgiven_attempts(store)
-    if control.forgiven and control.policy.backoff_s is None:
-        failures = store.message.deliveries - control.forgiven
-        control.queue_backoff_s = _queue_backoff_s(store.message, failures)
-
-
-def delete_counts(store: Checkpoints) -> None:
-    """Delete the key of a job that becomes a dead letter, unless a redrive needs its steps."""
-    if store.is_used and not store.is_workflow:
-        with contextlib.suppress(Leaving):      # the key expires by itself
-            store.execute(store.deletes())
-
-
-def _count_retry_request(store: Checkpoints) -> int:
-    """Note a Retry, and return the number of earlier attempts that do not lengthen its backoff.
-    Other Retry exceptions do lengthen it, so that a job that polls slows down."""
-    counts_failures = _counts_failures(store.control.policy)
-    if not (counts_failures or store.is_read):
-        return 0
-    forgiven: int = store.entries.get(FORGIVEN, 0)
-    requests: int = store.entries.get(RETRY_REQUESTS, 0)
-    if counts_failures:
-        store.note({FORGIVEN: forgiven + 1, RETRY_REQUESTS: requests + 1})
-    return max(forgiven - requests, 0)
-
-
-def _forgiven_attempts(store: Checkpoints) -> int:
-    """Return the number of earlier attempts that count for neither `retries` nor the backoff."""
-    if not store.is_read:
-        # Most jobs have no entries, so spend a request only if they could change the outcome.
-        could_matter = store.message.deliveries > 1 and _counts_failures(store.control.policy)
-        if not (could_matter and store.exists()):
-            return 0
-    forgiven: int = store.entries.get(FORGIVEN, 0)
-    return forgiven
-
-
-def _counts_failures(policy: Policy) -> bool:
-    """Return whether a task has an option that depends on the number of its failures."""
-    return bool(policy.retries) or policy.backoff_s is not None
-
-
-def _queue_backoff_s(message: LeasedMessage, failures: int) -> float | None:
-    """Return the queue's delay after this many failures, or None if it cannot be read."""
-    try:
-        settings = message.client.queue(message.queue).describe().settings
-    except RaftnetError:
-        return None
-    return _backoff_s(settings, failures)
-
-
-def _backoff_s(settings: Settings, failures: int) -> float:
+def backoff_s(settings: Settings, failures: int) -> float:
     """Return the delay after this many failures, which doubles from the queue's `backoff`."""
     doubled_s = settings["backoff"] * 2 ** min(failures - 1, _DOUBLINGS_MAX)
     return min(doubled_s, settings["backoff_max"])

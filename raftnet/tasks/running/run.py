@@ -37,7 +37,7 @@ from raftnet.client.workers.reporting import Report
 from raftnet.tasks import headers
 from raftnet.tasks.calls import Operation, merged
 from raftnet.tasks.delivery import oncommit, skipmissed, uncommitted, unique
-from raftnet.tasks.running import retrying, surroundings
+from raftnet.tasks.running import forgiving, retrying, surroundings
 from raftnet.tasks.running.definition import Definition, Owner
 from raftnet.tasks.running.hooks import Hooks
 from raftnet.tasks.runningjob import RunningJob
@@ -491,15 +491,15 @@ class Run:
             if is_unstarted:
                 self.control.ending_without_start = retrying.ending_without_start(message, error)
             elif isinstance(error, _Shutdown):
-                retrying.forgive_this_attempt(self.store)
+                forgiving.forgive_this_attempt(self.store)
             else:
-                retrying.count_failure(self.store, error)
+                forgiving.count_failure(self.store, error)
         self.inbox.reopen(error)
         settling.prepare_retry(self.store, self.inbox)
 
         ending = self.control.ending(message, error)
         if ending.verb == "reject":
-            retrying.delete_counts(self.store)
+            forgiving.delete_counts(self.store)
         if self.reported and (ending == CANCELLED or ending.verb == "reject"):
             self.connection.report(Report(message, self.reported, is_final=True))
         if self.control.forced_cause:
