@@ -72,10 +72,14 @@ def _functions():
         elif inspect.isclass(value):
             if name in CONSTRUCTED:
                 yield name, "__init__", value.__init__
-            for method, function in inspect.getmembers(value, inspect.isroutine):
+            for method, function in inspect.getmembers(value, _is_method):
                 is_ours = (getattr(function, "__module__", None) or "").startswith("raftnet")
                 if is_ours and not method.startswith("_"):
                     yield name, method, function
+
+
+def _is_method(member):
+    return inspect.isroutine(member) and callable(member)       # a cached_property is a routine too
 
 
 def _described(owner, name, function):
