@@ -119,7 +119,7 @@ class FunctionTest(PoolCase):
 
         self.enterContext(mock.patch.object(_Connection, "_handle", ignore_history))
         pool = self.start_pool(history_s="7d")
-        self.queue.submit("nothing").result(LIMIT_S)
+        self.queue.submit("nothing")
         self.until(lambda: unanswered, "the pool begins to write")
         for _ in range(3):
             self.queue.submit("nothing").result(LIMIT_S)
