@@ -28,4 +28,4 @@ class MemoryLock(Lock):
 
 
 class MemoryLeadership(MemoryLock, Leadership):
-    """The same for Client.leadership."""
+    """A Leadership that raises LockError instead of waiting for the current leader."""
