@@ -29,7 +29,8 @@ __all__ = ["build_editable", "build_sdist", "build_wheel", "get_requires_for_bui
 
 _Settings = dict[str, str | list[str]] | None
 _MANIFEST = """\
-include protocol.md node.py mqclient.py .dockerignore .gitignore .mypy.ini .ruff.toml
+include protocol.md node.py mqclient.py
+include .biome.grit .biome.jsonc .dockerignore .gitignore .mypy.ini .ruff.toml
 exclude MANIFEST.in
 graft .ci
 graft tests
