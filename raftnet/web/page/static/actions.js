@@ -1,7 +1,7 @@
 // Actions on messages: on one, or on all that a tab's filters select.
 
-import {h} from "./dom.js";
 import {get, problemOf, say, sure} from "./ask.js";
+import {h} from "./dom.js";
 import {count, number} from "./text.js";
 
 const BATCH = 500; // ids per request; nginx limits a URL to 8 KiB by default
@@ -181,5 +181,8 @@ export async function actOnAll(action, url, about, job, redraw) {
   if (problem) notes.push(problem);
   const some = count(done, about.noun);
   const result = action.route === "promote" ? `Made ${some} ready.` : `${action.done} ${some}.`;
-  say([...(sent ? [result, action.caveat].filter(Boolean) : []), ...notes].join(" "), notes.length > 0);
+  say(
+    [...(sent ? [result, action.caveat].filter(Boolean) : []), ...notes].join(" "),
+    notes.length > 0,
+  );
 }

@@ -1,19 +1,19 @@
 // The page: the bar, one view at a time, keys, and what happens when the stream is down.
 
-import {draw, h} from "./dom.js";
-import {listen} from "./live.js";
-import {clock, isUnnameable} from "./text.js";
-import {open as overview, sentence} from "./overview.js";
-import {open as queues} from "./queues.js";
-import {open as queue} from "./queue.js";
-import {open as job} from "./job.js";
-import {open as tasks} from "./tasks.js";
-import {open as task} from "./task.js";
-import {open as workers} from "./consumers.js";
-import {open as schedules} from "./schedules.js";
 import {open as cluster} from "./cluster.js";
-import {open as log} from "./log.js";
+import {open as workers} from "./consumers.js";
+import {draw, h} from "./dom.js";
+import {open as job} from "./job.js";
 import {open as keys} from "./keys.js";
+import {listen} from "./live.js";
+import {open as log} from "./log.js";
+import {open as overview, sentence} from "./overview.js";
+import {open as queue} from "./queue.js";
+import {open as queues} from "./queues.js";
+import {open as schedules} from "./schedules.js";
+import {open as task} from "./task.js";
+import {open as tasks} from "./tasks.js";
+import {clock, isUnnameable} from "./text.js";
 
 const VIEWS = [
   ["", "Overview", overview],
@@ -79,11 +79,7 @@ const lost = () => ({
 // What is wrong, where a view is about something else.
 const brief = ({findings: [first]}) =>
   first.level !== "well" &&
-  h(
-    "p",
-    {class: `sentence ${first.level}`},
-    h("a", {href: "#/"}, h("b", {}, first.headline)),
-  );
+  h("p", {class: `sentence ${first.level}`}, h("a", {href: "#/"}, h("b", {}, first.headline)));
 
 function drawAll() {
   document.documentElement.classList.toggle("stale", !isLive && moment !== null);

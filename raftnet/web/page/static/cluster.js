@@ -1,9 +1,9 @@
 // The nodes as Raft sees them: terms as colours, the newest entries as squares. And what happened.
 
-import {h} from "./dom.js";
 import {act, command, feed, sure} from "./ask.js";
+import {h} from "./dom.js";
 import {alarm, role, termFill} from "./overview.js";
-import {moment as time, number, size} from "./text.js";
+import {number, size, moment as time} from "./text.js";
 
 const SQUARES = 16;
 const STATES = {committed: "committed", written: "uncommitted", absent: "not received"};

@@ -1,7 +1,7 @@
 // The Workers view: each consumer, its queues, and the messages that it holds.
 
-import {h} from "./dom.js";
 import {command, feed, outdated} from "./ask.js";
+import {h} from "./dom.js";
 import {count, duration, encode, figure, name, number, pausedMark, rate} from "./text.js";
 
 const LONG_S = 3600;
@@ -50,7 +50,11 @@ const more = (all, shown) =>
 function activity({messages, held, state, seen, waits, kind, queue_count: queues}, now) {
   if (held > 0)
     return [
-      h("ol", {class: "held"}, messages.map(each => message(each, now, queues > 1))),
+      h(
+        "ol",
+        {class: "held"},
+        messages.map(each => message(each, now, queues > 1)),
+      ),
       more(held, messages),
     ];
   let text = state === "busy" ? "Between short jobs" : "Waiting for a message";

@@ -1,7 +1,7 @@
 // The forms that send a workflow the events that it waits for.
 
-import {h} from "./dom.js";
 import {act} from "./ask.js";
+import {h} from "./dom.js";
 import {encode, isUnnameable, name, visible} from "./text.js";
 
 const NAME_MAX = 200; // characters; the server shortens a longer name of a step

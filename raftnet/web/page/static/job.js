@@ -1,13 +1,13 @@
 // The view of one job: its state, result or record, its parent, and the timeline of its workflow.
 
-import {h} from "./dom.js";
 import {ACTIONS, actionsFor, actOnOne, isCeleryTask} from "./actions.js";
 import {feed} from "./ask.js";
+import {h} from "./dom.js";
 import {eventForms} from "./event.js";
 import {expand, row} from "./message.js";
 import {address, missing, table} from "./parts.js";
 import {recordFacts} from "./record.js";
-import {count, moment as time, name, precise, readable, visible} from "./text.js";
+import {count, name, precise, readable, moment as time, visible} from "./text.js";
 
 const REST = 10; // the pause after a request, as a multiple of its duration
 const FAILURES = ["failed", "timed out"]; // states of steps
@@ -76,8 +76,8 @@ export function open([path, , id], redraw) {
     const isWorkflow = job.steps.length > 0 && job.state !== "dead";
     const shown = {...job.message, waits: isWorkflow && job.state === "waiting" && "waiting"};
     // Unlike Cancel, Stop also ends the children.
-    const actions = actionsFor(job.state, shown.waits || job.held, isCeleryTask(shown)).map(action =>
-      isWorkflow && action.isFinal ? ACTIONS.running[0] : action,
+    const actions = actionsFor(job.state, shown.waits || job.held, isCeleryTask(shown)).map(
+      action => (isWorkflow && action.isFinal ? ACTIONS.running[0] : action),
     );
     const button = action =>
       h(
@@ -138,7 +138,11 @@ export function open([path, , id], redraw) {
       h(
         "div",
         {class: "tools"},
-        h("a", {href: address(data.data?.queue ?? {path}, ""), class: "back"}, name(readable(path))),
+        h(
+          "a",
+          {href: address(data.data?.queue ?? {path}, ""), class: "back"},
+          name(readable(path)),
+        ),
         h("h1", {}, `Job ${id}`),
       ),
       data.error

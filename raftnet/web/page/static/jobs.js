@@ -1,7 +1,7 @@
 // A queue's limits, subscriptions and schedules. A queue that has none shows nothing of this.
 
 import {h} from "./dom.js";
-import {duration, moment as time, name, number} from "./text.js";
+import {duration, name, number, moment as time} from "./text.js";
 
 const more = ({first, count}) =>
   count > first.length && h("p", {class: "more"}, `and ${number(count - first.length)} more`);

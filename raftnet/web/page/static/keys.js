@@ -1,8 +1,8 @@
 // Keys as a tree, by their slashes; and one key. Saving names the version that was read, so it is
 // refused where somebody else was faster.
 
-import {h} from "./dom.js";
 import {act, feed, ofShard, problemOf, question, read as request, say, sure} from "./ask.js";
+import {h} from "./dom.js";
 import {keySearch} from "./keysearch.js";
 import {count, encode, name, readable, size} from "./text.js";
 

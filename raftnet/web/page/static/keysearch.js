@@ -1,8 +1,8 @@
 // The search for keys by name. Each request scans a part of the keys, and the next one continues
 // there. Results are not refreshed, because a scan of many keys takes long.
 
-import {h} from "./dom.js";
 import {get, question} from "./ask.js";
+import {h} from "./dom.js";
 import {count, encode, number} from "./text.js";
 
 const PAGE = 100; // the search pauses after this many further results

@@ -1,7 +1,7 @@
 // What every node has written, newest first. Where nodes differ, each says what it has.
 
-import {h} from "./dom.js";
 import {feed} from "./ask.js";
+import {h} from "./dom.js";
 import {termFill} from "./overview.js";
 import {number} from "./text.js";
 
@@ -120,11 +120,7 @@ export function open(_, redraw) {
           ),
       log.data &&
         !log.data.entries.length &&
-        h(
-          "p",
-          {class: "empty"},
-          find ? "No match in the entries searched." : "The log is empty.",
-        ),
+        h("p", {class: "empty"}, find ? "No match in the entries searched." : "The log is empty."),
       log.data?.searched && h("p", {class: "about"}, log.data.searched),
       log.data &&
         h(

@@ -1,9 +1,9 @@
 // One message in a tab: its body, state and history.
 
-import {h} from "./dom.js";
 import {get, say} from "./ask.js";
+import {h} from "./dom.js";
 import {idMatch} from "./parts.js";
-import {count, duration, moment as time, name, size, visible} from "./text.js";
+import {count, duration, name, size, moment as time, visible} from "./text.js";
 
 const span = seconds => duration(Math.max(1, seconds));
 

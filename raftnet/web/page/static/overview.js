@@ -1,7 +1,7 @@
 // Is all well, who leads, and where does work pile up?
 
-import {h} from "./dom.js";
 import {command} from "./ask.js";
+import {h} from "./dom.js";
 import {queueTable} from "./queues.js";
 import {shardTable} from "./shards.js";
 import {clock, count, duration, number, moment as time} from "./text.js";

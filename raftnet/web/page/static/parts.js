@@ -38,6 +38,10 @@ export function table(kind, heads, rows) {
     "table",
     {key: kind, class: `cards ${kind}`},
     h("thead", {}, h("tr", {}, heads.map(head))),
-    h("tbody", {}, rows.map(({cells, ...props}) => h("tr", props, cells.map(cell)))),
+    h(
+      "tbody",
+      {},
+      rows.map(({cells, ...props}) => h("tr", props, cells.map(cell))),
+    ),
   );
 }

@@ -1,7 +1,7 @@
 // The view of one queue: its figures, messages, history and settings.
 
-import {h} from "./dom.js";
 import {act, feed, outdated, say, sure} from "./ask.js";
+import {h} from "./dom.js";
 import {figures} from "./figures.js";
 import {limits, schedules, subscriptions} from "./jobs.js";
 import {pastPlots, spans} from "./plot.js";

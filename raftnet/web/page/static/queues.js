@@ -1,7 +1,7 @@
 // The table of queues: searched and sorted by the server, a page at a time.
 
-import {h} from "./dom.js";
 import {command, feed, outdated} from "./ask.js";
+import {h} from "./dom.js";
 import {aboutTotals, consumers, oldest, seeTasks} from "./figures.js";
 import {pastPlots, spans, spark} from "./plot.js";
 import {count, encode, figure, name, number, pausedMark, rate} from "./text.js";
@@ -42,7 +42,11 @@ function cell(queue, [column, title, , tab], lines) {
   );
 }
 
-const totals = data => aboutTotals(data, data.queues.some(each => each.celery));
+const totals = data =>
+  aboutTotals(
+    data,
+    data.queues.some(each => each.celery),
+  );
 
 const row = (queue, columns, lines) =>
   h(
@@ -145,7 +149,11 @@ export function queueTable(redraw, limit, heading) {
           columns.map(head),
         ),
       ),
-      h("tbody", {}, steady(queues, table).map(queue => row(queue, columns, lines))),
+      h(
+        "tbody",
+        {},
+        steady(queues, table).map(queue => row(queue, columns, lines)),
+      ),
     );
   }
 

@@ -1,7 +1,7 @@
 // The record of a finished job, in the job's view.
 
 import {h} from "./dom.js";
-import {count, moment as time, name, precise, visible} from "./text.js";
+import {count, name, precise, moment as time, visible} from "./text.js";
 
 export function recordFacts(record) {
   const text = value => value && h("code", {class: "text", dir: "auto"}, visible(value));

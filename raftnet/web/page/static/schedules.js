@@ -1,8 +1,8 @@
 // The Schedules view: the schedules of all shards, and a button that enqueues a message now.
 
-import {h} from "./dom.js";
 import {act, command, feed, sure} from "./ask.js";
-import {count, duration, isUnnameable, moment as time, name, number} from "./text.js";
+import {h} from "./dom.js";
+import {count, duration, isUnnameable, name, number, moment as time} from "./text.js";
 
 const exact = text => h("bdi", {class: "exact"}, text);
 

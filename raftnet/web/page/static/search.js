@@ -3,7 +3,7 @@
 import {h} from "./dom.js";
 import {FINISHED, Run, STATES} from "./finder.js";
 import {address, idMatch} from "./parts.js";
-import {moment as time, name, number, visible} from "./text.js";
+import {name, number, moment as time, visible} from "./text.js";
 
 const EACH = 5; // matches in one state of one queue
 const MORE = 50; // further finished jobs of each queue, for each click
@@ -44,7 +44,10 @@ export function historyNotes({periods}) {
   const named = off.slice(0, NAMED_MAX).map((queue, at) => [at > 0 && ", ", name(visible(queue))]);
   const others = off.length > NAMED_MAX && ` and ${number(off.length - NAMED_MAX)} more`;
   const advice = ". To keep one, run the pools with --history 7d.";
-  return [...notes, note("The history of finished jobs is off or empty in ", named, others, advice)];
+  return [
+    ...notes,
+    note("The history of finished jobs is off or empty in ", named, others, advice),
+  ];
 }
 
 // `queues` is an async function that returns the queues to search.

@@ -1,8 +1,8 @@
 // The form for a queue's settings. Fields follow the cluster until they are edited, and only the
 // edited ones are saved.
 
-import {draw, h} from "./dom.js";
 import {act, problemOf} from "./ask.js";
+import {draw, h} from "./dom.js";
 
 const UNLIMITED = "unlimited";
 // Option, label, hint, and either the word for 0 or the choices.

@@ -1,7 +1,7 @@
 // The table of a sharded store. Each shard has its own dashboard, chosen by ?shard=N.
 
-import {h} from "./dom.js";
 import {feed} from "./ask.js";
+import {h} from "./dom.js";
 import {number} from "./text.js";
 
 const row = (shard, shown) =>

@@ -1,8 +1,8 @@
 // A queue's messages: a tab for each state, with search, paging and actions.
 
-import {h} from "./dom.js";
 import {actionsFor, actOnAll, actOnOne, isCeleryTask} from "./actions.js";
 import {act, feed, sure} from "./ask.js";
+import {h} from "./dom.js";
 import {listing} from "./listing.js";
 import {expand, row} from "./message.js";
 import {reasonList, storage} from "./reasons.js";
@@ -407,7 +407,9 @@ export function tabs(path, wanted, redraw, changed) {
       "nav",
       {class: "tabs", "aria-label": "Messages by state"},
       Object.entries(TABS)
-        .filter(([key]) => ({waiting: hasWaiting, behind: hasBehind, groups: hasGroups})[key] ?? true)
+        .filter(
+          ([key]) => ({waiting: hasWaiting, behind: hasBehind, groups: hasGroups})[key] ?? true,
+        )
         .filter(([key]) => key !== "dead" || found.dead !== null)
         .map(([key, [title]]) =>
           link(

@@ -1,7 +1,7 @@
 // The view of one task: its jobs in one queue, grouped by state.
 
-import {h} from "./dom.js";
 import {feed} from "./ask.js";
+import {h} from "./dom.js";
 import {FINISHED, Run} from "./finder.js";
 import {historyNotes, jobList} from "./search.js";
 import {clock, name, readable, visible} from "./text.js";

@@ -1,8 +1,8 @@
 // The Tasks view: each task's figures, the running jobs, and a search, for all shards.
 
-import {h} from "./dom.js";
 import {ACTIONS, actOnOne} from "./actions.js";
 import {command, feed, get} from "./ask.js";
+import {h} from "./dom.js";
 import {address, missing, table, taskAddress} from "./parts.js";
 import {search} from "./search.js";
 import {
@@ -78,10 +78,7 @@ const stopButton = (job, canAct) =>
 const jobRow = (each, canAct) => ({
   key: `${each.queue.path}/${each.id}/${each.attempt}`,
   cells: [
-    [
-      jobLink(each),
-      each.state !== "running" && h("p", {class: "about bound"}, STATES[each.state]),
-    ],
+    [jobLink(each), each.state !== "running" && h("p", {class: "about bound"}, STATES[each.state])],
     [
       each.arguments && h("code", {dir: "ltr"}, each.arguments),
       each.celery && h("p", {class: "about"}, "Celery task id: ", name(visible(each.task_id))),
@@ -163,9 +160,12 @@ export function open(_, redraw) {
     h(
       "dl",
       {class: "figures"},
-      Object.entries({pool: pools, "running job": busy, "free slot": Math.max(0, slots - busy)}).map(
-        ([noun, value]) =>
-          h("div", {}, h("dt", {}, noun, value !== 1 && "s"), h("dd", {}, figure(value))),
+      Object.entries({
+        pool: pools,
+        "running job": busy,
+        "free slot": Math.max(0, slots - busy),
+      }).map(([noun, value]) =>
+        h("div", {}, h("dt", {}, noun, value !== 1 && "s"), h("dd", {}, figure(value))),
       ),
     );
 
