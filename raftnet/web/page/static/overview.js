@@ -2,7 +2,7 @@
 
 import {command} from "./ask.js";
 import {h} from "./dom.js";
-import {queueTable} from "./queues.js";
+import {QueueTable} from "./queuetable.js";
 import {shardTable} from "./shards.js";
 import {clock, count, duration, number, moment as time} from "./text.js";
 
@@ -140,7 +140,7 @@ const tiles = moment =>
   );
 
 export function open(_, redraw) {
-  const table = queueTable(redraw, 25, "Queues");
+  const table = new QueueTable({pageSize: 25, heading: "Queues"}, redraw);
   const shards = shardTable(redraw);
   return {
     title: "Overview",

@@ -1,7 +1,12 @@
-// Parts that the views of tasks and jobs share.
+// Small elements and links that several views share.
 
 import {h} from "./dom.js";
 import {encode} from "./text.js";
+
+export const loading = () => h("p", {class: "empty"}, "Loading …");
+
+// Draws nothing if the text is empty.
+export const errorAlert = text => text && h("p", {class: "error", role: "alert"}, text);
 
 // The address of a place in a queue's view, on the dashboard of the queue's shard.
 export const address = ({path, shard}, rest) =>

@@ -1,44 +1,56 @@
-// Lines over time, drawn as SVG. Each line is named beside its newest figure, not by a colour.
+// Line charts over time, drawn as SVG. The caption names each line and shows its latest value.
+//
+// A `period` is {start, step}: the time of the first point, and the seconds between two points.
+// A `chart` is {title, format, lines}, where `format` turns a value into text. A line is
+// {name, values}, with null for an unknown value. The first line is drawn strongest.
 
 import {draw, h} from "./dom.js";
 import {clock, moment, number, rate} from "./text.js";
 
-const WIDTH = 600,
-  HEIGHT = 120;
-const SPARK_MIN = 6; // points; fewer look like a speck
+const WIDTH = 600;
+const HEIGHT = 120;
+const SPARK_POINTS_MIN = 6; // fewer look like a speck
+const MARKER_KEYS = {
+  ArrowLeft: -1,
+  ArrowRight: 1,
+  PageDown: -10,
+  PageUp: 10,
+  Home: -1000,
+  End: 1000,
+};
 
-// Points of a line; where nothing is known there is a gap.
-function path(values, most, width, height) {
+// All charts mark the same point, counted back from the latest one. The style sheet shows the
+// marker while a chart has the pointer or the focus.
+let markerOffset = 0;
+
+const isKnown = value => value !== null;
+const clamp = (index, last) => Math.max(0, Math.min(last, Math.round(index)));
+const lastIndex = chart => chart.lines[0].values.length - 1;
+
+// Returns the SVG path of a line, with a gap for each unknown value.
+function linePath(values, maximum, width, height) {
   const step = width / Math.max(1, values.length - 1);
-  let pen = "M";
-  return values
-    .map((value, at) => {
-      if (value === null) {
-        pen = "M";
-        return "";
-      }
-      const up = 1 + (value / most) * (height - 2);
-      const point = `${pen}${(at * step).toFixed(1)} ${(height - up).toFixed(1)}`;
-      pen = "L";
-      return point;
-    })
-    .join("");
+  const segments = values.map((value, at) => {
+    if (!isKnown(value)) return "";
+    const command = at > 0 && isKnown(values[at - 1]) ? "L" : "M";
+    const rise = 1 + (value / maximum) * (height - 2);
+    return `${command}${(at * step).toFixed(1)} ${(height - rise).toFixed(1)}`;
+  });
+  return segments.join("");
 }
 
-const within = (value, most) => Math.max(0, Math.min(most, Math.round(value)));
-
-// The index of the point that is nearest to the pointer.
-function nearest(event, last) {
+// Returns the index of the point that is nearest to the pointer.
+function pointedIndex(event, last) {
   const box = event.currentTarget.getBoundingClientRect();
-  return within(((event.clientX - box.left) / box.width) * last, last);
+  return clamp(((event.clientX - box.left) / box.width) * last, last);
 }
 
-// In a row of a table: how much was ready in the last 15 minutes.
+// A small chart of a queue's ready messages, for a row of a table.
 export function spark(values, {start, step}) {
-  const most = Math.max(...values);
-  if (!(most > 0) || values.filter(value => value !== null).length < SPARK_MIN) return null;
+  const maximum = Math.max(...values);
+  if (!(maximum > 0) || values.filter(isKnown).length < SPARK_POINTS_MIN) return null;
   const onpointermove = event => {
-    const at = nearest(event, values.length - 1);
+    const at = pointedIndex(event, values.length - 1);
     event.currentTarget.dataset.readout = `${clock(start + at * step)} ready ${number(values[at])}`;
   };
   return h(
@@ -47,139 +59,142 @@ export function spark(values, {start, step}) {
     h(
       "svg",
       {viewBox: "0 0 120 24", preserveAspectRatio: "none"},
-      h("path", {d: path(values, most, 120, 24)}),
+      h("path", {d: linePath(values, maximum, 120, 24)}),
     ),
   );
 }
 
-const lastOf = values => values.findLast(value => value !== null);
+// --- The parts of one chart
 
-// The marked point of all plots, counted back from the newest. It outlives a redraw, and the style
-// sheet shows it while a plot has the pointer or the focus.
-let back = 0;
+const legendEntry = (text, lineIndex) =>
+  h(
+    "span",
+    {class: `key line-${lineIndex}`},
+    h("svg", {viewBox: "0 0 24 8", "aria-hidden": "true"}, h("path", {d: "M0 4L24 4"})),
+    text,
+  );
 
-// `lines`: [[name, values], ...], the first one drawn strongest. `controls` move the marker.
-function plot(title, {start, step}, lines, text, controls) {
-  const known = lines.flatMap(([, values]) => values).filter(value => value !== null);
-  const most = Math.max(1, ...known);
-  const last = lines[0][1].length - 1,
-    marked = last - back;
-  const time = moment(start + step * marked).slice(0, step < 60 ? undefined : -3);
-  const readout = lines.map(([name, values]) => `${name} ${text(values[marked])}`);
-  const key = (words, at) =>
-    h(
-      "span",
-      {class: `key line-${at}`},
-      h("svg", {viewBox: "0 0 24 8", "aria-hidden": "true"}, h("path", {d: "M0 4L24 4"})),
-      words,
-    );
-  const dot = ([, values]) => {
-    const alone = values.map((value, at) => (at === marked ? value : null));
-    const place = path(alone, most, WIDTH, HEIGHT);
-    return place !== "" && h("path", {class: "marker dot", d: `${place}h0`});
-  };
+function caption({title, format, lines}) {
+  const latest = lines.map(({name, values}) => `${name} ${format(values.findLast(isKnown))}`);
+  return h("figcaption", {}, h("b", {}, title), latest.map(legendEntry));
+}
+
+function markerDot(values, maximum, marked) {
+  const onlyMarked = values.map((value, at) => (at === marked ? value : null));
+  const position = linePath(onlyMarked, maximum, WIDTH, HEIGHT);
+  return position !== "" && h("path", {class: "marker dot", d: `${position}h0`});
+}
+
+function drawing(chart, maximum, marked) {
+  const paths = chart.lines.map(({values}, at) =>
+    h("path", {class: `line-${at}`, d: linePath(values, maximum, WIDTH, HEIGHT)}),
+  );
+  return h(
+    "svg",
+    {viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none", "aria-hidden": "true"},
+    h("path", {class: "marker", d: `M${(WIDTH * marked) / lastIndex(chart)} 0v${HEIGHT}`}),
+    paths.reverse(), // puts the first line on top
+    chart.lines.map(({values}) => markerDot(values, maximum, marked)),
+  );
+}
+
+// Omits the seconds if the points are at least a minute apart.
+function timeOfPoint({start, step}, index) {
+  const time = moment(start + step * index);
+  return step < 60 ? time : time.slice(0, -3);
+}
+
+const timeAxis = ({start, step}, last, isEmpty) =>
+  h(
+    "div",
+    {class: "times"},
+    h("span", {}, clock(start).slice(0, 5)),
+    isEmpty && h("span", {}, "No data for this period yet."),
+    h("span", {}, clock(start + step * last).slice(0, 5)),
+  );
+
+function plot(period, chart, handlers) {
+  const {title, format, lines} = chart;
+  const known = lines.flatMap(line => line.values).filter(isKnown);
+  const maximum = Math.max(1, ...known);
+  const last = lastIndex(chart);
+  const marked = last - markerOffset;
+  const markedTime = timeOfPoint(period, marked);
+  const markedValues = lines.map(({name, values}) => `${name} ${format(values[marked])}`);
   return h(
     "figure",
     {class: "plot"},
-    h(
-      "figcaption",
-      {},
-      h("b", {}, title),
-      lines.map(([name, values], at) => key(`${name} ${text(lastOf(values))}`, at)),
-    ),
+    caption(chart),
     h(
       "div",
       {
         class: "area",
         tabindex: 0,
         role: "slider",
-        "aria-label": `${title} over time, maximum ${text(most)}`,
+        "aria-label": `${title} over time, maximum ${format(maximum)}`,
         "aria-valuemax": last,
         "aria-valuenow": marked,
-        "aria-valuetext": [time, ...readout].join(", "),
-        ...controls,
+        "aria-valuetext": [markedTime, ...markedValues].join(", "),
+        ...handlers,
       },
-      h("span", {class: "most"}, text(most)),
-      h(
-        "svg",
-        {viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none", "aria-hidden": "true"},
-        h("path", {class: "marker", d: `M${(WIDTH * marked) / last} 0v${HEIGHT}`}),
-        lines
-          .map(([, values], at) =>
-            h("path", {class: `line-${at}`, d: path(values, most, WIDTH, HEIGHT)}),
-          )
-          .reverse(),
-        lines.map(dot),
-      ),
+      h("span", {class: "most"}, format(maximum)),
+      drawing(chart, maximum, marked),
       h(
         "div",
         {class: `marker readout ${marked > last / 2 ? "before" : ""}`},
-        h("b", {}, time),
-        readout.map(key),
+        h("b", {}, markedTime),
+        markedValues.map(legendEntry),
       ),
     ),
-    h(
-      "div",
-      {class: "times"},
-      h("span", {}, clock(start).slice(0, 5)),
-      known.length === 0 && h("span", {}, "No data for this period yet."),
-      h("span", {}, clock(start + step * last).slice(0, 5)),
-    ),
+    timeAxis(period, last, known.length === 0),
   );
 }
 
-const SPANS = [
-  ["15 minutes", 900],
-  ["3 hours", 10800],
-  ["24 hours", 86400],
-];
+// --- Groups of charts
 
-// The choice of a time, above plots.
-export const spans = (chosen, choose) =>
-  h(
-    "div",
-    {class: "choice", role: "group", "aria-label": "Time range"},
-    SPANS.map(([name, span]) =>
-      h(
-        "button",
-        {
-          "aria-pressed": String(span === chosen),
-          onclick: () => choose(span),
-        },
-        name,
-      ),
-    ),
-  );
+// Returns the event handlers that move the marker. They call `onMove` with the event.
+function markerHandlers(last, onMove) {
+  function mark(event, index) {
+    markerOffset = last - clamp(index, last);
+    // The content security policy forbids style attributes.
+    document.body.style.setProperty("--marked", `${100 - (100 * markerOffset) / last}%`);
+    onMove(event);
+  }
 
-const MOVES = {ArrowLeft: -1, ArrowRight: 1, PageDown: -10, PageUp: 10, Home: -1e3, End: 1e3};
+  function onkeydown(event) {
+    if (event.altKey || event.ctrlKey || event.metaKey) return;
+    if (event.key === "Escape") event.currentTarget.blur();
+    else if (event.key in MARKER_KEYS) mark(event, last - markerOffset + MARKER_KEYS[event.key]);
+    else return;
+    event.preventDefault();
+    event.stopPropagation();
+  }
 
-// What a queue held, or all of them, and what went through.
+  const onpointer = event => mark(event, pointedIndex(event, last));
+  return {onpointerdown: onpointer, onpointermove: onpointer, onkeydown};
+}
+
+// Draws one or more charts of the same period side by side.
+export function plots(period, charts) {
+  const figures = () => charts.map(chart => plot(period, chart, handlers));
+  const redraw = event => draw(event.currentTarget.closest(".plots"), figures());
+  const handlers = markerHandlers(lastIndex(charts[0]), redraw);
+  return h("div", {class: "plots"}, figures());
+}
+
+// The backlog and the throughput of one queue, or of all queues.
 export function pastPlots(data, hasFailures = true) {
-  const last = data.ready.length - 1;
-  const mark = (event, at) => {
-    back = last - within(at, last);
-    // The page's security policy forbids style attributes.
-    document.body.style.setProperty("--marked", `${100 - (100 * back) / last}%`);
-    draw(event.currentTarget.closest(".plots"), plots());
-  };
-  const point = event => mark(event, nearest(event, last));
-  const controls = {
-    onpointerdown: point,
-    onpointermove: point,
-    onkeydown: event => {
-      if (event.altKey || event.ctrlKey || event.metaKey) return;
-      if (event.key === "Escape") event.currentTarget.blur();
-      else if (event.key in MOVES) mark(event, last - back + MOVES[event.key]);
-      else return;
-      event.preventDefault();
-      event.stopPropagation();
-    },
-  };
-  const lines = names => Object.entries(names).map(([field, name]) => [name, data[field]]);
-  const rates = {in: "in", out: "acknowledged", ...(hasFailures && {failed: "failed"})};
-  const plots = () => [
-    plot("Messages", data, lines({ready: "ready", leased: "running"}), number, controls),
-    plot("Per second", data, lines(rates), rate, controls),
+  const backlog = [
+    {name: "ready", values: data.ready},
+    {name: "running", values: data.leased},
   ];
-  return h("div", {class: "plots"}, plots());
+  const rates = [
+    {name: "in", values: data.in},
+    {name: "acknowledged", values: data.out},
+  ];
+  if (hasFailures) rates.push({name: "failed", values: data.failed});
+  return plots(data, [
+    {title: "Messages", format: number, lines: backlog},
+    {title: "Per second", format: rate, lines: rates},
+  ]);
 }

@@ -4,7 +4,8 @@ import {act, feed, outdated, say, sure} from "./ask.js";
 import {h} from "./dom.js";
 import {figures} from "./figures.js";
 import {limits, schedules, subscriptions} from "./jobs.js";
-import {pastPlots, spans} from "./plot.js";
+import {pastPlots} from "./plot.js";
+import {PlotFeed} from "./plotfeed.js";
 import {settings} from "./settings.js";
 import {tabs} from "./tabs.js";
 import {count, pausedMark, readable} from "./text.js";
@@ -14,10 +15,9 @@ const isDeletable = found => found.configured || !(purgeable(found) || found.lea
 
 export function open([path, tab], redraw) {
   const api = `queues/${path}`;
-  let span = 900;
   let hasGroups = false; // stays true, so that the figures do not jump
   const data = feed(`page/${api}`, redraw);
-  const past = feed(`page/${api}/plot?span=${span}`, redraw);
+  const past = new PlotFeed(`page/${api}/plot`, redraw);
   const messages = tabs(path, tab, redraw, data.again);
   let mayRedirect = !tab; // NAME.dead leads to the Dead tab of NAME
 
@@ -153,18 +153,12 @@ export function open([path, tab], redraw) {
       ),
     );
 
-  const choose = wanted => {
-    span = wanted;
-    past.ask(`page/${api}/plot?span=${span}`);
-    redraw();
-  };
-
   const plots = found =>
     past.data &&
     h(
       "section",
       {key: "plots"},
-      h("div", {class: "tools"}, h("h2", {}, "History"), spans(span, choose)),
+      h("div", {class: "tools"}, h("h2", {}, "History"), past.drawRanges()),
       pastPlots(past.data, !found.celery),
     );
 
