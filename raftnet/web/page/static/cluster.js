@@ -2,7 +2,7 @@
 
 import {act, command, feed, sure} from "./ask.js";
 import {h} from "./dom.js";
-import {alarm, role, termFill} from "./overview.js";
+import {alarm, role, termFill} from "./nodes.js";
 import {number, size, moment as time} from "./text.js";
 
 const SQUARES = 16;

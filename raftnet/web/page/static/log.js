@@ -2,7 +2,7 @@
 
 import {feed} from "./ask.js";
 import {h} from "./dom.js";
-import {termFill} from "./overview.js";
+import {termFill} from "./nodes.js";
 import {number} from "./text.js";
 
 const LIMIT = 100;

@@ -1,0 +1,33 @@
+// The bar at the top of the dashboard: links to the sections, and the state of the connection.
+
+import {draw, h} from "./dom.js";
+import {SECTIONS} from "./router.js";
+import {clock} from "./text.js";
+
+const bar = document.getElementById("bar");
+
+function connectionText(moment, isLive) {
+  if (isLive) return `live, ${clock(moment.time)}`;
+  return moment ? `Stale since ${clock(moment.time)}, reconnecting` : "Connecting";
+}
+
+function sectionLink({path, title}, current) {
+  const props = {key: path, href: `#/${path}`, "aria-current": path === current.path && "page"};
+  return h("a", props, title);
+}
+
+export function drawBar(currentSection, moment, isLive) {
+  const links = SECTIONS.map(section => sectionLink(section, currentSection));
+  draw(
+    bar,
+    h("b", {}, moment?.shard ? `raftnet shard ${moment.shard}` : "raftnet"),
+    h("nav", {"aria-label": "Views"}, links),
+    h("span", {class: `state ${isLive ? "live" : ""}`}, h("i"), connectionText(moment, isLive)),
+  );
+}
+
+// Makes the dot in the bar pulse once.
+export function pulse() {
+  if (matchMedia("(prefers-reduced-motion: reduce)").matches) return;
+  bar.querySelector(".state i")?.animate([{transform: "scale(1.6)"}, {transform: "none"}], 300);
+}
