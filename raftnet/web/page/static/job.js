@@ -1,6 +1,6 @@
 // The view of one job: its state, result or record, its parent, and the timeline of its workflow.
 
-import {ACTIONS, actionsFor, actOnOne, isCeleryTask} from "./actions.js";
+import {actionsFor, actOnOne, isCeleryTask, STOP} from "./actions.js";
 import {feed} from "./ask.js";
 import {h} from "./dom.js";
 import {eventForms} from "./event.js";
@@ -77,18 +77,18 @@ export function open([path, , id], redraw) {
     const shown = {...job.message, waits: isWorkflow && job.state === "waiting" && "waiting"};
     // Unlike Cancel, Stop also ends the children.
     const actions = actionsFor(job.state, shown.waits || job.held, isCeleryTask(shown)).map(
-      action => (isWorkflow && action.isFinal ? ACTIONS.running[0] : action),
+      action => (isWorkflow && action.isFinal ? STOP : action),
     );
     const button = action =>
       h(
         "button",
         {
-          key: action.one,
+          key: action.label,
           class: action.isFinal ? "danger" : null,
           disabled: !canAct,
           onclick: () => actOnOne(action, job.stored_in.path, id).then(load),
         },
-        action.one,
+        action.label,
       );
     const toggle = part => expand(opened, part, job.stored_in, id).then(redraw);
     const options = {kind: job.state, path, now: job.now, opened, toggle};

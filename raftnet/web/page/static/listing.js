@@ -1,102 +1,174 @@
-// One page of a tab's messages. A search continues over as many requests as it needs.
+// Loads one page of a tab's messages. A search continues over as many requests as it needs.
 
 import {get, isLed, question} from "./ask.js";
 
-const SHOWN = 25;
+const PAGE_SIZE = 25;
 // A search is repeated after REST times its duration, and at most once in REST_MS.
 const REST = 20;
 const REST_MS = 5000;
 
-// `page` is the last result, and `isNew` is true until there is one for the current `url`.
-// `progress` is the share that has been searched, while the user waits for a search.
-export function listing(redraw) {
-  let url,
-    isSearch,
-    cursors = [], // the start of each page after the first, and the number of messages before it
-    isWatched = false,
-    isEnded = false,
-    restUntil = 0,
-    index = null, // of the log, at the last look
-    isDue = false;
-  const self = {page: null, isNew: true, progress: null, error: "", ask, turn, again, look, end};
+// Returns the page with the messages and the cursor of a further response added.
+function extend(page, response) {
+  const messages = [...page.messages, ...response.messages];
+  const elsewhere = page.elsewhere ?? response.elsewhere;
+  const extended = {...page, ...response, messages, elsewhere};
+  if (extended.isFirst && messages.length >= extended.total) extended.after = null;
+  return extended;
+}
 
-  async function load(isOld) {
-    const began = performance.now(),
-      start = cursors.at(-1) ?? {after: "", before: 0};
-    const page = {...start, messages: [], began, isFirst: !cursors.length};
-    let share = 0;
-    for (let requests = 1; ; requests++) {
-      const found = await get(`${url}&after=${page.after}&limit=${SHOWN - page.messages.length}`);
-      if (isOld() || isEnded) return;
-      const messages = [...page.messages, ...found.messages];
-      Object.assign(page, found, {messages, elsewhere: page.elsewhere ?? found.elsewhere});
-      if (page.isFirst && messages.length >= page.total) page.after = null;
-      if (page.after === null || messages.length >= SHOWN) {
-        const took = performance.now() - began;
-        page.searched = requests > 1 && Date.now() / 1000;
-        restUntil = began + (isSearch || requests > 1 ? Math.max(REST_MS, REST * took) : 2 * took);
-        break;
-      }
-      share += found.share;
-      if (isWatched) Object.assign(self, {page: {...page}, isNew: false, progress: share});
-      redraw();
-    }
-    if (!page.messages.length && !page.isFirst && !isWatched) return turn(-1); // it became empty
-    Object.assign(self, {page, isNew: false, progress: null, error: ""});
-    isWatched = false;
-  }
+const isComplete = page => page.after === null || page.messages.length >= PAGE_SIZE;
 
-  const asked = question(
-    isOld =>
-      load(isOld).catch(error => {
-        if (isOld()) return;
-        Object.assign(self, {error: error.message, progress: null});
-        isDue = !error.isFinal;
-      }),
-    redraw,
-  );
+// Decides when a page is reloaded: after the cluster's log has changed, but not too often.
+class ReloadSchedule {
+  #logIndex = null;
+  #hasChanged = false;
+  #isDue = false;
+  #restUntil = 0;
 
-  function restart() {
-    Object.assign(self, {isNew: true, progress: null, error: ""});
-    isWatched = true;
-    asked.load();
-    redraw();
-  }
-
-  function ask(wanted, hasText) {
-    if (wanted === url) return;
-    [url, cursors, isSearch] = [wanted, [], hasText];
-    restart();
-  }
-
-  function turn(step, from) {
-    if (step > 0) cursors.push({after: from.after, before: from.before + from.messages.length});
-    else cursors.pop();
-    restart();
-  }
-
-  // With `isRestart`, goes to the first page and shows the progress.
-  function again(isRestart) {
-    if (!isRestart) return asked.load();
-    cursors = [];
-    restart();
+  get isDue() {
+    return this.#isDue && performance.now() >= this.#restUntil;
   }
 
   // The leader may apply an entry after another node, so one more load follows the last change.
-  let hasChanged = false;
-  function look(moment) {
-    isDue ||= hasChanged;
-    hasChanged = moment.index !== index;
-    isDue ||= hasChanged;
-    index = moment.index;
-    if (!url || !isDue || !isLed(moment) || asked.busy || performance.now() < restUntil) return;
-    isDue = false;
-    asked.load();
+  observe(logIndex) {
+    const hasChanged = logIndex !== this.#logIndex;
+    if (hasChanged || this.#hasChanged) this.#isDue = true;
+    this.#hasChanged = hasChanged;
+    this.#logIndex = logIndex;
   }
 
-  function end() {
-    isEnded = true;
-    asked.end();
+  started() {
+    this.#isDue = false;
   }
-  return self;
+
+  finished(began, wasSearch) {
+    const took = performance.now() - began;
+    this.#restUntil = began + (wasSearch ? Math.max(REST_MS, REST * took) : 2 * took);
+  }
+
+  failed(error) {
+    this.#isDue = !error.isFinal;
+  }
+}
+
+export class Listing {
+  page = null; // the latest result
+  isNew = true; // until there is a result for the current URL and page
+  progress = null; // the share that has been searched, while the user waits for a search
+  error = "";
+  #url;
+  #isSearch = false;
+  #cursors = []; // for each page after the first: its start, and the number of messages before it
+  #isUserWaiting = false; // false during a reload in the background
+  #isEnded = false;
+  #schedule = new ReloadSchedule();
+  #loader;
+  #redraw;
+
+  constructor(redraw) {
+    this.#redraw = redraw;
+    this.#loader = question(isOld => this.#tryLoad(isOld), redraw);
+  }
+
+  get isSearching() {
+    return this.progress !== null;
+  }
+
+  ask(url, isSearch) {
+    if (url === this.#url) return;
+    this.#url = url;
+    this.#isSearch = isSearch;
+    this.restart();
+  }
+
+  // Loads the first page, and shows the progress.
+  restart() {
+    this.#cursors = [];
+    this.#loadNewPage();
+  }
+
+  nextPage({after, before, messages}) {
+    this.#cursors.push({after, before: before + messages.length});
+    this.#loadNewPage();
+  }
+
+  previousPage() {
+    this.#cursors.pop();
+    this.#loadNewPage();
+  }
+
+  // Loads the current page again in the background.
+  reload() {
+    this.#loader.load();
+  }
+
+  look(moment) {
+    this.#schedule.observe(moment.index);
+    if (!this.#url || !this.#schedule.isDue || !isLed(moment) || this.#loader.busy) return;
+    this.#schedule.started();
+    this.reload();
+  }
+
+  end() {
+    this.#isEnded = true;
+    this.#loader.end();
+  }
+
+  #loadNewPage() {
+    this.isNew = true;
+    this.progress = null;
+    this.error = "";
+    this.#isUserWaiting = true;
+    this.#loader.load();
+    this.#redraw();
+  }
+
+  async #tryLoad(isOld) {
+    try {
+      await this.#load(isOld);
+    } catch (error) {
+      if (isOld()) return;
+      this.error = error.message;
+      this.progress = null;
+      this.#schedule.failed(error);
+    }
+  }
+
+  async #load(isOld) {
+    const start = this.#cursors.at(-1) ?? {after: "", before: 0};
+    let page = {...start, messages: [], began: performance.now(), isFirst: !this.#cursors.length};
+    let share = 0;
+    for (let requests = 1; ; requests++) {
+      const limit = PAGE_SIZE - page.messages.length;
+      const response = await get(`${this.#url}&after=${page.after}&limit=${limit}`);
+      if (isOld() || this.#isEnded) return;
+      page = extend(page, response);
+      if (isComplete(page)) return this.#finish(page, requests);
+      share += response.share;
+      this.#showProgress(page, share);
+    }
+  }
+
+  #showProgress(partialPage, share) {
+    if (this.#isUserWaiting) {
+      this.page = partialPage;
+      this.isNew = false;
+      this.progress = share;
+    }
+    this.#redraw();
+  }
+
+  #finish(page, requests) {
+    this.#schedule.finished(page.began, this.#isSearch || requests > 1);
+    const hasBecomeEmpty = !page.messages.length && !page.isFirst && !this.#isUserWaiting;
+    if (hasBecomeEmpty) {
+      this.previousPage();
+      return;
+    }
+    this.page = {...page, searched: requests > 1 && Date.now() / 1000};
+    this.isNew = false;
+    this.progress = null;
+    this.error = "";
+    this.#isUserWaiting = false;
+  }
 }

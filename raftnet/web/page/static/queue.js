@@ -7,7 +7,7 @@ import {limits, schedules, subscriptions} from "./jobs.js";
 import {pastPlots} from "./plot.js";
 import {PlotFeed} from "./plotfeed.js";
 import {settings} from "./settings.js";
-import {tabs} from "./tabs.js";
+import {MessageTabs} from "./tabs.js";
 import {count, pausedMark, readable} from "./text.js";
 
 const purgeable = ({ready, delayed, behind}) => ready + delayed + behind;
@@ -18,7 +18,7 @@ export function open([path, tab], redraw) {
   let hasGroups = false; // stays true, so that the figures do not jump
   const data = feed(`page/${api}`, redraw);
   const past = new PlotFeed(`page/${api}/plot`, redraw);
-  const messages = tabs(path, tab, redraw, data.again);
+  const messages = new MessageTabs(path, tab, redraw, data.again);
   let mayRedirect = !tab; // NAME.dead leads to the Dead tab of NAME
 
   // --- actions

@@ -1,6 +1,6 @@
 // The Tasks view: each task's figures, the running jobs, and a search, for all shards.
 
-import {ACTIONS, actOnOne} from "./actions.js";
+import {actOnOne, STOP} from "./actions.js";
 import {command, feed, get} from "./ask.js";
 import {h} from "./dom.js";
 import {address, missing, table, taskAddress} from "./parts.js";
@@ -70,7 +70,7 @@ const stopButton = (job, canAct) =>
       class: "danger",
       disabled: !canAct || job.state === "stopping",
       "aria-label": `Stop: job ${job.id}`,
-      onclick: () => actOnOne(ACTIONS.running[0], job.queue.path, job.id),
+      onclick: () => actOnOne(STOP, job.queue.path, job.id),
     },
     "Stop",
   );
