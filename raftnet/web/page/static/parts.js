@@ -1,7 +1,7 @@
 // Small elements and links that several views share.
 
 import {h} from "./dom.js";
-import {encode} from "./text.js";
+import {encode, number} from "./text.js";
 
 export const loading = () => h("p", {class: "empty"}, "Loading …");
 
@@ -25,6 +25,10 @@ export const missing = data =>
   data.missing.map(text =>
     h("p", {class: "bound left-out text"}, `${text[0].toUpperCase()}${text.slice(1)}.`),
   );
+
+// The line below a table that leaves out rows.
+export const moreInSearch = omitted =>
+  omitted > 0 && h("p", {class: "more"}, `and ${number(omitted)} more: use the search`);
 
 // A table whose rows become cards on a phone. A head with `onclick` sorts it.
 export function table(kind, heads, rows) {
