@@ -1,4 +1,5 @@
-// The nodes as Raft sees them: terms as colours, the newest entries as squares. And what happened.
+// The Cluster view: each node's Raft state, the actions on nodes, and the recent events. Terms are
+// shown as colours, and the latest log entries as squares.
 
 import {act, command, feed, sure} from "./ask.js";
 import {h} from "./dom.js";
@@ -8,18 +9,22 @@ import {number, size, moment as time} from "./text.js";
 const SQUARES = 16;
 const STATES = {committed: "committed", written: "uncommitted", absent: "not received"};
 const LEGEND = [
-  ["committed", null, "committed"],
-  ["written", null, "uncommitted"],
-  ["committed", "match", "match index"],
-  ["absent", "next", "next index"],
+  {state: "committed", text: "committed"},
+  {state: "written", text: "uncommitted"},
+  {state: "committed", mark: "match", text: "match index"},
+  {state: "absent", mark: "next", text: "next index"},
 ];
+
+function entryState(node, index) {
+  if (index <= node.commit_index) return "committed";
+  return index <= node.last_index ? "written" : "absent";
+}
 
 function squares(node, moment, termOf) {
   const last = Math.max(...moment.nodes.map(each => each.last_index || 0));
   const most = Math.min(SQUARES, last);
   const shown = Array.from({length: most + 1}, (_, at) => last - most + at + 1);
-  const state = index =>
-    index <= node.commit_index ? "committed" : index <= node.last_index ? "written" : "absent";
+  const state = index => entryState(node, index);
   return h(
     "div",
     {
@@ -44,7 +49,7 @@ function squares(node, moment, termOf) {
   );
 }
 
-// [title, value], without what is not known of this node
+// Returns a title and a value for each figure that is known of the node.
 const numbers = node =>
   [
     ["Term", node.term],
@@ -73,15 +78,13 @@ async function snapshot(node) {
 }
 
 async function remove(node) {
-  if (
-    !(await sure({
-      title: "Remove this node?",
-      name: node.address,
-      button: "Remove",
-      text: "The node can rejoin only as a new, empty node. The other nodes keep all data.",
-    }))
-  )
-    return;
+  const isConfirmed = await sure({
+    title: "Remove this node?",
+    name: node.address,
+    button: "Remove",
+    text: "The node can rejoin only as a new, empty node. The other nodes keep all data.",
+  });
+  if (!isConfirmed) return;
   await act("DELETE", `cluster/members/${encodeURIComponent(node.address)}`, {
     done: () => `${node.address} was removed.`,
   });
@@ -89,12 +92,12 @@ async function remove(node) {
 
 async function add(event) {
   event.preventDefault();
-  const form = event.target,
-    address = form.elements.address.value.trim();
-  const found = await act("PUT", `cluster/members/${encodeURIComponent(address)}`, {
+  const form = event.target;
+  const address = form.elements.address.value.trim();
+  const response = await act("PUT", `cluster/members/${encodeURIComponent(address)}`, {
     done: () => `${address} is joining. It becomes a voter once it has caught up.`,
   });
-  if (found?.ok) form.reset();
+  if (response?.ok) form.reset();
 }
 
 function row(node, moment, termOf, canAct) {
@@ -143,101 +146,92 @@ function row(node, moment, termOf, canAct) {
   );
 }
 
+// Returns a function that returns the term of the entry at an index, if that is known.
+function termLookup(entries, currentTerm) {
+  const terms = new Map(entries.map(entry => [entry.index, entry.term]));
+  const [latest] = entries;
+  return index => {
+    if (terms.has(index)) return terms.get(index);
+    // Terms never decrease along the log, so all entries after one of the current term have it too.
+    return latest?.term === currentTerm && index > latest.index ? currentTerm : undefined;
+  };
+}
+
+function legend() {
+  const signs = LEGEND.map(({state, mark, text}) => {
+    const square = h("span", {class: state}, mark && h("i", {class: mark}));
+    return [h("span", {class: "sign"}, h("span", {class: "entries"}, square), text), " "];
+  });
+  const introduction = "Each square is a log entry, with the newest on the right. ";
+  return h("p", {class: "legend"}, introduction, signs);
+}
+
+function addNodeForm(joinCommand, canAct) {
+  const disabled = !canAct;
+  const input = h("input", {
+    name: "address",
+    required: true,
+    placeholder: "10.0.0.4:5001",
+    disabled,
+  });
+  return h(
+    "details",
+    {},
+    h("summary", {}, "Add a node"),
+    h("p", {}, "Start the new node on its machine, with an empty data directory:"),
+    command(joinCommand),
+    h(
+      "p",
+      {},
+      "The node joins automatically. If you started it without --join, enter its address:",
+    ),
+    h(
+      "form",
+      {class: "send", onsubmit: add},
+      h("label", {}, h("span", {}, "Address"), input),
+      h("button", {class: "main", disabled}, "Add"),
+    ),
+  );
+}
+
+const eventRow = event =>
+  h(
+    "li",
+    {key: event.time + event.text, class: termFill(event.term)},
+    h("time", {}, time(event.time)),
+    h("span", {}, event.text),
+  );
+
+function eventList(events) {
+  if (events.length) return h("ol", {class: "events"}, events.map(eventRow));
+  const text = "No events yet. Elections, outages and membership changes appear here.";
+  return h("p", {class: "empty"}, text);
+}
+
 export function open(_, redraw) {
-  // Terms never fall along the log: behind an entry of the newest term all are of that term.
   const log = feed(`page/log?limit=${SQUARES}`, redraw);
   const events = feed("page/events", redraw);
   return {
     title: "Cluster",
-    look: moment => {
+    look(moment) {
+      // The log is needed only for its terms, so a new entry is no reason to reload it.
       log.look({index: moment.term});
       events.look({index: moment.events});
     },
-    end: () => {
+    end() {
       log.end();
       events.end();
     },
-    draw: (moment, canAct) => {
-      const [newest] = log.data?.entries || [];
-      const terms = Object.fromEntries(
-        (log.data?.entries || []).map(each => [each.index, each.term]),
-      );
-      const termOf = index =>
-        terms[index] ??
-        (newest?.term === moment.term && index > newest.index ? moment.term : undefined);
+    draw(moment, canAct) {
+      const termOf = termLookup(log.data?.entries ?? [], moment.term);
+      const rows = moment.nodes.map(node => row(node, moment, termOf, canAct));
       return [
         h("h2", {}, "Nodes"),
-        h(
-          "p",
-          {class: "legend"},
-          "Each square is a log entry, with the newest on the right. ",
-          LEGEND.map(([state, mark, text]) => [
-            h(
-              "span",
-              {class: "sign"},
-              h(
-                "span",
-                {class: "entries"},
-                h("span", {class: state}, mark && h("i", {class: mark})),
-              ),
-              text,
-            ),
-            " ",
-          ]),
-        ),
-        h(
-          "ul",
-          {class: "nodes"},
-          moment.nodes.map(node => row(node, moment, termOf, canAct)),
-        ),
-        h(
-          "details",
-          {},
-          h("summary", {}, "Add a node"),
-          h("p", {}, "Start the new node on its machine, with an empty data directory:"),
-          command(moment.join),
-          h(
-            "p",
-            {},
-            "The node joins automatically. If you started it without --join, enter its address:",
-          ),
-          h(
-            "form",
-            {class: "send", onsubmit: add},
-            h(
-              "label",
-              {},
-              h("span", {}, "Address"),
-              h("input", {
-                name: "address",
-                required: true,
-                placeholder: "10.0.0.4:5001",
-                disabled: !canAct,
-              }),
-            ),
-            h("button", {class: "main", disabled: !canAct}, "Add"),
-          ),
-        ),
+        legend(),
+        h("ul", {class: "nodes"}, rows),
+        addNodeForm(moment.join, canAct),
         h("h2", {}, "Events"),
-        events.data &&
-          (events.data.length
-            ? h(
-                "ol",
-                {class: "events"},
-                events.data.map(event =>
-                  h(
-                    "li",
-                    {key: event.time + event.text, class: event.term ? termFill(event.term) : ""},
-                    h("time", {}, time(event.time)),
-                    h("span", {}, event.text),
-                  ),
-                ),
-              )
-            : h(
-                "p",
-                {class: "empty"},
-                "No events yet. Elections, outages and membership changes appear here.",
-              )),
+        events.data && eventList(events.data),
       ];
     },
   };

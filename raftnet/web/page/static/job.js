@@ -1,15 +1,16 @@
 // The view of one job: its state, result or record, its parent, and the timeline of its workflow.
 
-import {actionsFor, actOnOne, isCeleryTask, STOP} from "./actions.js";
+import {actionButton, actionsFor, actOnOne, isCeleryTask, STOP} from "./actions.js";
 import {feed} from "./ask.js";
 import {h} from "./dom.js";
 import {eventForms} from "./event.js";
 import {expand, row} from "./message.js";
-import {address, missing, table} from "./parts.js";
+import {address, errorAlert, loading, missing, table} from "./parts.js";
 import {recordFacts} from "./record.js";
 import {count, name, precise, readable, moment as time, visible} from "./text.js";
 
 const REST = 10; // the pause after a request, as a multiple of its duration
+const REST_MAX_MS = 10000;
 const FAILURES = ["failed", "timed out"]; // states of steps
 const HEADS = ["Step", "State", "Started", "Took", "Timeline"].map(title => ({title}));
 
@@ -58,97 +59,118 @@ function timeline(steps, now) {
   return table("timeline", HEADS, rows);
 }
 
-export function open([path, , id], redraw) {
-  const opened = {};
-  let began = performance.now(),
-    restUntil = 0;
-  const data = feed(`page/queues/${path}/jobs/${encodeURIComponent(id ?? "")}`, () => {
-    restUntil = began + Math.min(REST * (performance.now() - began), 10000);
-    redraw();
-  });
-  const load = () => {
-    began = performance.now();
-    data.again();
-  };
-  const events = eventForms(path, id, redraw, load);
+function labelledValue(title, text) {
+  if (!text) return null;
+  return h("p", {}, `${title}: `, h("code", {class: "text", dir: "auto"}, visible(text)));
+}
 
-  function message(job, canAct) {
-    const isWorkflow = job.steps.length > 0 && job.state !== "dead";
-    const shown = {...job.message, waits: isWorkflow && job.state === "waiting" && "waiting"};
-    // Unlike Cancel, Stop also ends the children.
-    const actions = actionsFor(job.state, shown.waits || job.held, isCeleryTask(shown)).map(
-      action => (isWorkflow && action.isFinal ? STOP : action),
-    );
-    const button = action =>
-      h(
-        "button",
-        {
-          key: action.label,
-          class: action.isFinal ? "danger" : null,
-          disabled: !canAct,
-          onclick: () => actOnOne(action, job.stored_in.path, id).then(load),
-        },
-        action.label,
-      );
-    const toggle = part => expand(opened, part, job.stored_in, id).then(redraw);
-    const options = {kind: job.state, path, now: job.now, opened, toggle};
-    return h("ol", {class: "rows"}, row(shown, {...options, buttons: actions.map(button)}));
+function result(job) {
+  if (job.state === "done") return labelledValue("Result", job.result);
+  if (job.record?.reason) return null; // the record shows it
+  return labelledValue("Reason", job.result);
+}
+
+const stepsSection = job => [
+  h("h2", {}, "Steps"),
+  job.omitted > 0 && h("p", {class: "about"}, `Not shown: ${count(job.omitted, "earlier step")}.`),
+  timeline(job.steps, job.record?.ended ?? job.now),
+];
+
+class JobView {
+  #path;
+  #id;
+  #redraw;
+  #feed;
+  #drawEventForms;
+  #expanded = {}; // the expanded parts of the job's message
+  #loadedAt = performance.now(); // the start of the latest request
+  #restUntil = 0;
+
+  constructor(path, id, redraw) {
+    this.title = `Job ${id}`;
+    this.back = `#/queues/${path}`;
+    this.#path = path;
+    this.#id = id;
+    this.#redraw = redraw;
+    const url = `page/queues/${path}/jobs/${encodeURIComponent(id ?? "")}`;
+    this.#feed = feed(url, () => this.#onResponse());
+    this.#drawEventForms = eventForms(path, id, redraw, () => this.#reload());
   }
 
-  const value = (title, text) =>
-    text ? h("p", {}, `${title}: `, h("code", {class: "text", dir: "auto"}, visible(text))) : null;
-
-  function result(job) {
-    if (job.state === "done") return value("Result", job.result);
-    if (job.record?.reason) return null; // the record shows it
-    return value("Reason", job.result);
+  look() {
+    // A finished job does not change, but a failed one may have been redriven.
+    const record = this.#feed.data?.record;
+    if (record && record.outcome !== "failed") return;
+    if (!this.#feed.isBusy() && performance.now() >= this.#restUntil) this.#reload();
   }
 
-  const content = (job, canAct) =>
-    h(
+  end() {
+    this.#feed.end();
+  }
+
+  draw(_, canAct) {
+    const {data: job, error} = this.#feed;
+    const href = address(job?.queue ?? {path: this.#path}, "");
+    const queueLink = h("a", {href, class: "back"}, name(readable(this.#path)));
+    return [
+      h("div", {class: "tools"}, queueLink, h("h1", {}, this.title)),
+      error ? errorAlert(error) : !job && loading(),
+      job && this.#drawJob(job, canAct),
+    ];
+  }
+
+  #reload() {
+    this.#loadedAt = performance.now();
+    this.#feed.again();
+  }
+
+  #onResponse() {
+    const took = performance.now() - this.#loadedAt;
+    this.#restUntil = this.#loadedAt + Math.min(REST * took, REST_MAX_MS);
+    this.#redraw();
+  }
+
+  #drawJob(job, canAct) {
+    return h(
       "div",
       {class: "job list"},
       h("p", {class: "status text"}, `This job ${visible(job.status)}.`),
       job.parent && h("p", {class: "parent"}, "Parent: ", link(job.parent)),
-      value("Celery task id", job.message?.task_id),
-      value("Progress", job.progress),
-      job.message ? message(job, canAct) : result(job),
+      labelledValue("Celery task id", job.message?.task_id),
+      labelledValue("Progress", job.progress),
+      job.message ? this.#drawMessage(job, canAct) : result(job),
       job.record && recordFacts(job.record),
       missing(job),
-      events(job, canAct),
-      job.steps.length > 0 && [
-        h("h2", {}, "Steps"),
-        job.omitted > 0 &&
-          h("p", {class: "about"}, `Not shown: ${count(job.omitted, "earlier step")}.`),
-        timeline(job.steps, job.record?.ended ?? job.now),
-      ],
+      this.#drawEventForms(job, canAct),
+      job.steps.length > 0 && stepsSection(job),
     );
+  }
 
-  return {
-    title: `Job ${id}`,
-    back: `#/queues/${path}`,
-    look() {
-      // A finished job does not change, but a failed one may have been redriven.
-      const record = data.data?.record;
-      if (record && record.outcome !== "failed") return;
-      if (!data.isBusy() && performance.now() >= restUntil) load();
-    },
-    end: data.end,
-    draw: (_, canAct) => [
-      h(
-        "div",
-        {class: "tools"},
-        h(
-          "a",
-          {href: address(data.data?.queue ?? {path}, ""), class: "back"},
-          name(readable(path)),
-        ),
-        h("h1", {}, `Job ${id}`),
-      ),
-      data.error
-        ? h("p", {class: "error", role: "alert"}, data.error)
-        : !data.data && h("p", {class: "empty"}, "Loading …"),
-      data.data && content(data.data, canAct),
-    ],
-  };
+  #drawMessage(job, canAct) {
+    const isWorkflow = job.steps.length > 0 && job.state !== "dead";
+    const message = {...job.message, waits: isWorkflow && job.state === "waiting" && "waiting"};
+    const buttons = actionsFor(job.state, message.waits || job.held, isCeleryTask(message))
+      // Unlike Cancel, Stop also ends the children.
+      .map(action => (isWorkflow && action.isFinal ? STOP : action))
+      .map(action => this.#drawButton(action, job, canAct));
+    const options = {
+      kind: job.state,
+      path: this.#path,
+      now: job.now,
+      opened: this.#expanded,
+      toggle: part => expand(this.#expanded, part, job.stored_in, this.#id).then(this.#redraw),
+      buttons,
+    };
+    return h("ol", {class: "rows"}, row(message, options));
+  }
+
+  #drawButton(action, job, canAct) {
+    const onclick = async () => {
+      await actOnOne(action, job.stored_in.path, this.#id);
+      this.#reload();
+    };
+    return actionButton(action, action.label, {disabled: !canAct, onclick});
+  }
 }
+
+export const open = ([path, , id], redraw) => new JobView(path, id, redraw);

@@ -1,145 +1,150 @@
-// What every node has written, newest first. Where nodes differ, each says what it has.
+// The Log view: the entries of the Raft log, the latest first, and where the nodes' logs differ.
 
 import {feed} from "./ask.js";
 import {h} from "./dom.js";
 import {termFill} from "./nodes.js";
+import {Pages} from "./pages.js";
+import {errorAlert, loading} from "./parts.js";
 import {number} from "./text.js";
 
-const LIMIT = 100;
+const PAGE_SIZE = 100;
 
-export function open(_, redraw) {
-  let find = "",
-    node = "",
-    pages = [""];
-  const url = () =>
-    `page/log?${new URLSearchParams({
-      limit: LIMIT,
-      find,
-      node,
-      ...(pages.at(-1) && {before: pages.at(-1)}),
-    })}`;
-  const log = feed(url(), redraw);
-  const ask = change => {
-    change();
-    log.ask(url());
-    redraw();
-  };
-  const first = change =>
-    ask(() => {
-      change();
-      pages = [""];
-    });
+const commands = lines => lines.map(line => h("code", {dir: "auto"}, line));
 
-  const entry = ({index, term, lines, absent, others}) =>
+// The entry that some other nodes have at the same index.
+const otherEntry = ({nodes, term, lines}) =>
+  h(
+    "div",
+    {key: nodes.join(), class: "other"},
+    h("p", {}, `Different on ${nodes.join(", ")} (term ${term}):`),
+    commands(lines),
+  );
+
+const row = ({index, term, lines, absent, others}) =>
+  h(
+    "tr",
+    {key: index, class: others.length ? "differs" : ""},
+    h("th", {scope: "row", class: "number"}, number(index)),
+    h("td", {}, h("span", {class: `term ${termFill(term)}`}, term)),
     h(
-      "tr",
-      {key: index, class: others.length ? "differs" : ""},
-      h("th", {scope: "row", class: "number"}, number(index)),
-      h("td", {}, h("span", {class: `term ${termFill(term)}`}, term)),
-      h(
-        "td",
-        {},
-        lines.map(line => h("code", {dir: "auto"}, line)),
-        absent.length > 0 && h("p", {class: "about"}, `Not yet on ${absent.join(", ")}`),
-        others.map(other =>
-          h(
-            "div",
-            {key: other.nodes.join(), class: "other"},
-            h("p", {}, `Different on ${other.nodes.join(", ")} (term ${other.term}):`),
-            other.lines.map(line => h("code", {dir: "auto"}, line)),
-          ),
-        ),
-      ),
-    );
+      "td",
+      {},
+      commands(lines),
+      absent.length > 0 && h("p", {class: "about"}, `Not yet on ${absent.join(", ")}`),
+      others.map(otherEntry),
+    ),
+  );
 
-  return {
-    title: "Log",
-    look: moment => pages.length === 1 && log.look({index: moment.index}),
-    end: log.end,
-    draw: moment => [
-      h(
-        "div",
-        {class: "tools"},
-        h("h1", {}, "Log"),
-        h("input", {
-          type: "search",
-          id: "search",
-          placeholder: "Search ( / )",
-          "aria-label": "Search the log",
-          dir: "auto",
-          value: find,
-          oninput: event =>
-            first(() => {
-              find = event.target.value;
-            }),
-        }),
-        h(
-          "label",
-          {},
-          "Node ",
-          h(
-            "select",
-            {
-              onchange: event =>
-                first(() => {
-                  node = event.target.value;
-                }),
-            },
-            h("option", {value: "", selected: !node}, "all nodes, compared"),
-            moment.nodes.map(({address}) =>
-              h("option", {key: address, value: address, selected: node === address}, address),
-            ),
-          ),
-        ),
-      ),
-      log.error && h("p", {class: "error", role: "alert"}, log.error),
-      log.data &&
-        log.data.silent.length > 0 &&
-        h("p", {class: "about"}, `No reply from ${log.data.silent.join(", ")}.`),
-      !log.data
-        ? !log.error && h("p", {class: "empty"}, "Loading …")
-        : h(
-            "div",
-            {class: "wide", tabindex: 0},
-            h(
-              "table",
-              {class: "log"},
-              h(
-                "thead",
-                {},
-                h(
-                  "tr",
-                  {},
-                  h("th", {scope: "col", class: "number"}, "Entry"),
-                  h("th", {scope: "col"}, "Term"),
-                  h("th", {scope: "col"}, "Commands"),
-                ),
-              ),
-              h("tbody", {}, log.data.entries.map(entry)),
-            ),
-          ),
-      log.data &&
-        !log.data.entries.length &&
-        h("p", {class: "empty"}, find ? "No match in the entries searched." : "The log is empty."),
-      log.data?.searched && h("p", {class: "about"}, log.data.searched),
-      log.data &&
-        h(
-          "p",
-          {class: "pager"},
-          h(
-            "button",
-            {disabled: pages.length === 1, onclick: () => ask(() => pages.pop())},
-            "Newer",
-          ),
-          log.data.before &&
-            find &&
-            h("span", {}, `searched back to entry ${number(log.data.before)}`),
-          h(
-            "button",
-            {disabled: !log.data.before, onclick: () => ask(() => pages.push(log.data.before))},
-            "Older",
-          ),
-        ),
-    ],
-  };
+function table(entries) {
+  const heads = [
+    h("th", {scope: "col", class: "number"}, "Entry"),
+    h("th", {scope: "col"}, "Term"),
+    h("th", {scope: "col"}, "Commands"),
+  ];
+  const head = h("thead", {}, h("tr", {}, heads));
+  return h("table", {class: "log"}, head, h("tbody", {}, entries.map(row)));
 }
+
+class LogView {
+  title = "Log";
+  #query = {find: "", node: ""};
+  #pages = new Pages();
+  #feed;
+  #redraw;
+
+  constructor(redraw) {
+    this.#redraw = redraw;
+    this.#feed = feed(this.#url(), redraw);
+  }
+
+  // Only the first page gets new entries. The log is also read while there is no leader.
+  look({index}) {
+    if (this.#pages.isFirst) this.#feed.look({index});
+  }
+
+  end() {
+    this.#feed.end();
+  }
+
+  draw(moment) {
+    const {data, error} = this.#feed;
+    return [
+      this.#drawTools(moment.nodes),
+      errorAlert(error),
+      data ? this.#drawContent(data) : !error && loading(),
+    ];
+  }
+
+  // --- Requests
+
+  #url() {
+    const parameters = new URLSearchParams({limit: PAGE_SIZE, ...this.#query});
+    if (this.#pages.cursor) parameters.set("before", this.#pages.cursor);
+    return `page/log?${parameters}`;
+  }
+
+  #load() {
+    this.#feed.ask(this.#url());
+    this.#redraw();
+  }
+
+  #changeQuery(changes) {
+    Object.assign(this.#query, changes);
+    this.#pages.reset();
+    this.#load();
+  }
+
+  #showNewer() {
+    this.#pages.previous();
+    this.#load();
+  }
+
+  #showOlder() {
+    this.#pages.next(this.#feed.data.before);
+    this.#load();
+  }
+
+  // --- Drawing
+
+  #drawTools(nodes) {
+    const {find, node: chosen} = this.#query;
+    const search = h("input", {
+      type: "search",
+      id: "search",
+      placeholder: "Search ( / )",
+      "aria-label": "Search the log",
+      dir: "auto",
+      value: find,
+      oninput: event => this.#changeQuery({find: event.target.value}),
+    });
+    const option = ({address}) =>
+      h("option", {key: address, value: address, selected: address === chosen}, address);
+    const choice = h(
+      "select",
+      {onchange: event => this.#changeQuery({node: event.target.value})},
+      h("option", {value: "", selected: !chosen}, "all nodes, compared"),
+      nodes.map(option),
+    );
+    return h("div", {class: "tools"}, h("h1", {}, "Log"), search, h("label", {}, "Node ", choice));
+  }
+
+  #drawContent({entries, silent, searched, before}) {
+    const {find} = this.#query;
+    const emptyText = find ? "No match in the entries searched." : "The log is empty.";
+    return [
+      silent.length > 0 && h("p", {class: "about"}, `No reply from ${silent.join(", ")}.`),
+      h("div", {class: "wide", tabindex: 0}, table(entries)),
+      entries.length === 0 && h("p", {class: "empty"}, emptyText),
+      searched && h("p", {class: "about"}, searched),
+      h(
+        "p",
+        {class: "pager"},
+        h("button", {disabled: this.#pages.isFirst, onclick: () => this.#showNewer()}, "Newer"),
+        before && find && h("span", {}, `searched back to entry ${number(before)}`),
+        h("button", {disabled: !before, onclick: () => this.#showOlder()}, "Older"),
+      ),
+    ];
+  }
+}
+
+export const open = (_, redraw) => new LogView(redraw);

@@ -2,6 +2,7 @@
 
 import {act, command, feed, sure} from "./ask.js";
 import {h} from "./dom.js";
+import {errorAlert, loading} from "./parts.js";
 import {count, duration, isUnnameable, name, number, moment as time} from "./text.js";
 
 const exact = text => h("bdi", {class: "exact"}, text);
@@ -26,8 +27,10 @@ async function run(each) {
 function tick(label, seconds, now, late) {
   if (!seconds) return h("td", {class: "zero", "data-label": label}, "none yet");
   const apart = duration(Math.max(1, Math.abs(seconds - now)));
-  let distance = label === "Last tick" ? `${apart} ago` : seconds > now ? `in ${apart}` : "due";
+  let distance = "due";
   if (late) distance = `${duration(late)} late`;
+  else if (label === "Last tick") distance = `${apart} ago`;
+  else if (seconds > now) distance = `in ${apart}`;
   return h(
     "td",
     {"data-label": label},
@@ -101,87 +104,93 @@ const missing = ({unreachable}) =>
     h("p", {class: "error left-out"}, `Shard ${shard} is unavailable: its schedules are missing.`),
   );
 
-export function open(_, redraw) {
-  let wanted = {find: "", late: false, start: 0};
-  const url = ({late, ...rest}) =>
-    `page/schedules?${new URLSearchParams({...rest, ...(late && {late: ""})})}`;
-  const list = feed(url(wanted), redraw);
-  const ask = change => {
-    wanted = {...wanted, start: 0, ...change};
-    list.ask(url(wanted));
-    redraw();
-  };
+// In the next two functions, `changeQuery` gets the fields of the query that the user has changed.
+function tools(data, changeQuery) {
+  const search = h("input", {
+    type: "search",
+    id: "search",
+    placeholder: "Schedule or queue ( / )",
+    dir: "auto",
+    "aria-label": "Search by schedule or queue",
+    oninput: event => changeQuery({find: event.target.value}),
+  });
+  const onlyLate = h("input", {
+    type: "checkbox",
+    onchange: event => changeQuery({onlyLate: event.target.checked}),
+  });
+  const lateCount = data?.late > 0 && h("b", {class: "error"}, `(${number(data.late)})`);
+  return h(
+    "div",
+    {class: "tools"},
+    search,
+    h("label", {}, onlyLate, "Only late", lateCount),
+    data && h("span", {class: "total"}, count(data.count, "schedule")),
+  );
+}
 
-  function pager({start, limit, count: all}) {
-    const turn = (text, to) =>
-      h("button", {disabled: to < 0 || to >= all, onclick: () => ask({start: to})}, text);
-    return (
-      all > limit &&
-      h(
-        "p",
-        {class: "pager"},
-        turn("Previous", start - limit),
-        h("span", {}, `${number(start + 1)} to ${number(Math.min(all, start + limit))}`),
-        turn("Next", start + limit),
-      )
-    );
+function pager({start, limit, count: total}, changeQuery) {
+  if (total <= limit) return null;
+  const button = (label, to) =>
+    h("button", {disabled: to < 0 || to >= total, onclick: () => changeQuery({start: to})}, label);
+  return h(
+    "p",
+    {class: "pager"},
+    button("Previous", start - limit),
+    h("span", {}, `${number(start + 1)} to ${number(Math.min(total, start + limit))}`),
+    button("Next", start + limit),
+  );
+}
+
+const noSchedulesYet = program =>
+  h(
+    "div",
+    {class: "empty"},
+    h("p", {}, "There are no schedules yet. To enqueue a message every hour, run:"),
+    command(`${program} schedule -q jobs hourly hello --every 1h`),
+  );
+
+function url({find, start, onlyLate}) {
+  const parameters = new URLSearchParams({find, start});
+  if (onlyLate) parameters.set("late", "");
+  return `page/schedules?${parameters}`;
+}
+
+export function open(_, redraw) {
+  let query = {find: "", onlyLate: false, start: 0};
+  const list = feed(url(query), redraw);
+
+  function changeQuery(changes) {
+    query = {...query, start: 0, ...changes};
+    list.ask(url(query));
+    redraw();
   }
 
   function content(data, moment, canAct) {
-    if (data.count)
+    if (data.count) {
       return [
         table(data.schedules, moment, canAct),
-        pager(data),
+        pager(data, changeQuery),
         h("p", {class: "about footnote"}, "Ticks are shown in your browser's time zone."),
       ];
-    if (wanted.find || wanted.late) return h("p", {class: "empty"}, "No matching schedules.");
-    return (
-      !data.unreachable.length &&
-      h(
-        "div",
-        {class: "empty"},
-        h("p", {}, "There are no schedules yet. To enqueue a message every hour, run:"),
-        command(`${moment.program} schedule -q jobs hourly hello --every 1h`),
-      )
-    );
+    }
+    if (query.find || query.onlyLate) return h("p", {class: "empty"}, "No matching schedules.");
+    return !data.unreachable.length && noSchedulesYet(moment.program);
   }
-
-  const tools = data =>
-    h(
-      "div",
-      {class: "tools"},
-      h("input", {
-        type: "search",
-        id: "search",
-        placeholder: "Schedule or queue ( / )",
-        dir: "auto",
-        "aria-label": "Search by schedule or queue",
-        oninput: event => ask({find: event.target.value}),
-      }),
-      h(
-        "label",
-        {},
-        h("input", {type: "checkbox", onchange: event => ask({late: event.target.checked})}),
-        "Only late",
-        data?.late > 0 && h("b", {class: "error"}, `(${number(data.late)})`),
-      ),
-      data && h("span", {class: "total"}, count(data.count, "schedule")),
-    );
 
   return {
     title: "Schedules",
-    // The moment tells nothing about other shards, and a tick becomes late without a log entry.
-    look: () => list.isBusy() || list.again(),
+    // A moment does not cover other shards, and a tick becomes late without a log entry.
+    look() {
+      if (!list.isBusy()) list.again();
+    },
     end: list.end,
     draw: (moment, canAct) => [
       h("h1", {}, "Schedules"),
       h(
         "section",
         {"aria-label": "All schedules"},
-        tools(list.data),
-        list.error
-          ? h("p", {class: "error", role: "alert"}, list.error)
-          : !list.data && h("p", {class: "empty"}, "Loading …"),
+        tools(list.data, changeQuery),
+        list.error ? errorAlert(list.error) : !list.data && loading(),
         list.data && [missing(list.data), content(list.data, moment, canAct)],
       ),
     ],
