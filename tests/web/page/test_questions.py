@@ -59,7 +59,7 @@ class FilesTest(unittest.TestCase):
         used = {link.removeprefix("page/") for link in found if not link.startswith("#")}
         for name, text in texts.items():
             if name.endswith(".js"):
-                used |= set(re.findall(r'(?:from |URL\()"(?:\./)?(\w+\.js)"', text))
+                used |= set(re.findall(r'(?:from |URL\()["`](?:\./)?(\w+\.js)', text))
                 self.assertNotRegex(text, r"innerHTML|insertAdjacent|document\.write|eval\(", name)
                 self.assertNotRegex(text, r"https?://(?!www\.w3\.org/2000/svg)", name)
         self.assertEqual(used, set(names) - {files.INDEX})

@@ -28,8 +28,8 @@ const sqs = connect();
 function attributesMd5(attributes) {
   const hash = createHash("md5");
   const add = value => {
-    const bytes = Buffer.from(value),
-      length = Buffer.alloc(4);
+    const bytes = Buffer.from(value);
+    const length = Buffer.alloc(4);
     length.writeUInt32BE(bytes.length);
     hash.update(length).update(bytes);
   };
@@ -134,7 +134,7 @@ async function batches() {
     messages.map(({Body}) => Body),
     valid.map(({MessageBody}) => MessageBody),
   );
-  messages.forEach(message => assertAttributes(message, ATTRIBUTES));
+  for (const message of messages) assertAttributes(message, ATTRIBUTES);
   await deleteAll(QueueUrl, messages);
   await assertEmpty(QueueUrl);
 }
@@ -262,12 +262,12 @@ async function aSlowJobLeavesNoDeadLetter() {
 
 // The other steps rely on the SDK's check of body digests. Show that it is active.
 async function wrongDigestsThrow() {
-  const QueueUrl = await create("digests"),
-    client = connect();
+  const QueueUrl = await create("digests");
+  const client = connect();
   client.middlewareStack.add(
     next => async request => {
-      const result = await next(request),
-        {output} = result;
+      const result = await next(request);
+      const {output} = result;
       for (const each of output.Successful ?? output.Messages ?? [output]) {
         each.MD5OfBody = each.MD5OfMessageBody = "0".repeat(32);
       }

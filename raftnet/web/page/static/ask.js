@@ -1,5 +1,5 @@
-// Questions and actions over HTTP: the same requests that curl can send. A question follows the
-// answer of the last one, so a slow server is never asked more.
+// Reads and actions over HTTP, and the notices and confirmations of actions. A read is repeated only
+// after its response has arrived, so requests never pile up at a slow server.
 
 import {draw, h} from "./dom.js";
 import {SHARD_QUERY} from "./stream.js";
@@ -50,11 +50,11 @@ export async function get(path) {
   return response.json();
 }
 
-// A question that is asked once more where `load` was called while it was under way. `ask` is told
-// by `isOld()` that its answer is to what was asked before.
+// Runs the async function `ask` for each `load`, one at a time. If `load` is called while `ask` is
+// running, `ask` runs once more afterwards, and its argument `isOld()` returns true until then.
 export function question(ask, redraw) {
-  let again = false,
-    ended = false;
+  let again = false;
+  let ended = false;
   const self = {
     busy: false,
     load: async () => {
@@ -75,12 +75,12 @@ export function question(ask, redraw) {
   return self;
 }
 
-// What a view shows beside the moment. `ask` changes the question; `look` is called with each
-// moment, and asks again where something may have changed.
+// Keeps the JSON of a path up to date, as `data` or `error`. `ask` changes the path, and `again`
+// reloads it. `look` is called with each moment, and reloads if the data may have changed.
 export function feed(path, redraw) {
-  let mayPass = false, // what went wrong
-    index,
-    quiet = 0;
+  let mayPass = false; // the error may be temporary
+  let index; // of the log, in the latest moment
+  let quiet = 0; // moments since the index has changed
   const asked = question(async isOld => {
     try {
       const data = await get(path);
@@ -226,8 +226,8 @@ export function sure({title, text, name, button, no = "Cancel", isSafe = false})
 
 // Copies a command; without the right to (a page over plain HTTP), selects it.
 export async function copy(event) {
-  const button = event.currentTarget,
-    code = button.previousElementSibling;
+  const button = event.currentTarget;
+  const code = button.previousElementSibling;
   try {
     await navigator.clipboard.writeText(code.textContent);
     say("Copied.");

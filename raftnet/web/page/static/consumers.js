@@ -2,6 +2,7 @@
 
 import {command, feed, outdated} from "./ask.js";
 import {h} from "./dom.js";
+import {errorAlert, loading} from "./parts.js";
 import {count, duration, encode, figure, name, number, pausedMark, rate} from "./text.js";
 
 const LONG_S = 3600;
@@ -150,6 +151,11 @@ const summary = ({busy, idle, held, left_out: {leased, waiting}}) =>
     ),
   );
 
+function loadingState({data, error}, moment) {
+  if (error) return errorAlert(error);
+  return data ? outdated(moment, data.time) : loading();
+}
+
 export function open(_, redraw) {
   let find = "";
   const lines = new Map(); // by consumer
@@ -202,11 +208,7 @@ export function open(_, redraw) {
             oninput: search,
           }),
         ),
-        list.error
-          ? h("p", {class: "error", role: "alert"}, list.error)
-          : list.data
-            ? outdated(moment, list.data.time)
-            : h("p", {class: "empty"}, "Loading …"),
+        loadingState(list, moment),
         list.data && [limits(list.data), content(list.data, moment)],
       ),
     ],

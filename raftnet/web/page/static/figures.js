@@ -21,8 +21,10 @@ export function consumers({pool, waiting}) {
 }
 
 // The age of the oldest ready message.
-export const oldest = ({oldest_ready_ms: ms, ready}) =>
-  ready && ms !== null ? (ms < 1000 ? "< 1 s" : duration(ms / 1000)) : figure(0, "–");
+export function oldest({oldest_ready_ms: ms, ready}) {
+  if (!ready || ms === null) return figure(0, "–");
+  return ms < 1000 ? "< 1 s" : duration(ms / 1000);
+}
 
 // In place of the failures of a queue of Celery, most of which the queue cannot count.
 export const seeTasks = () => h("a", {href: "#/tasks", class: "see-tasks"}, "see Tasks");

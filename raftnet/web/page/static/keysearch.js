@@ -6,10 +6,24 @@ import {h} from "./dom.js";
 import {count, encode, number} from "./text.js";
 
 const PAGE = 100; // the search pauses after this many further results
+const PREVIEW = 60; // characters of a value
+
+// Returns the keys with the new text of one of them, or without that key if `text` is null.
+function withChange(keys, path, text) {
+  if (text === null) return keys.filter(key => key.path !== path);
+  return keys.map(key => (key.path === path ? {...key, text: text.slice(0, PREVIEW)} : key));
+}
+
+function progressText({keys, scanned, after}, isRunning) {
+  const among = count(scanned, "key");
+  if (isRunning) return `Searching … ${number(keys.length)} found in ${among} so far.`;
+  const part = after === null ? "" : "the first ";
+  return `${count(keys.length, "match", "matches")} in ${part}${among}. Values are not searched.`;
+}
 
 export function keySearch(folder, redraw) {
-  let find = "",
-    scan = null; // `after` is null at the end
+  let find = "";
+  let scan = null; // the state of the current search; its `after` is null at the end
   const isDue = () => scan && scan.after !== null && !scan.error && scan.keys.length < scan.wanted;
 
   const asked = question(async () => {
@@ -39,21 +53,12 @@ export function keySearch(folder, redraw) {
     proceed();
   }
 
-  function progress({keys, scanned, after}) {
-    const among = count(scanned, "key");
-    if (isDue()) return `Searching … ${number(keys.length)} found in ${among} so far.`;
-    const part = after === null ? "" : "the first ";
-    return `${count(keys.length, "match", "matches")} in ${part}${among}. Values are not searched.`;
-  }
-
   return {
     end: asked.end,
     // Applies a change that was made in the editor.
     update: (path, text) => {
       if (!scan) return;
-      scan.keys = scan.keys.flatMap(each =>
-        each.path !== path ? each : text === null ? [] : {...each, text: text.slice(0, 60)},
-      );
+      scan.keys = withChange(scan.keys, path, text);
     },
     field: () =>
       h(
@@ -75,7 +80,7 @@ export function keySearch(folder, redraw) {
         h(
           "p",
           {key: "progress", class: "about progress"},
-          h("span", {role: "status", "aria-busy": String(isDue())}, progress(scan)),
+          h("span", {role: "status", "aria-busy": String(isDue())}, progressText(scan, isDue())),
           " ",
           !isDue() && h("button", {class: "plain", onclick: () => start(find)}, "Search again"),
         ),

@@ -8,7 +8,7 @@ export function listen(told) {
     return;
   }
   const policy = window.trustedTypes?.createPolicy("raftnet", {createScriptURL: url => url});
-  const url = new URL("worker.js" + SHARD_QUERY, import.meta.url).href;
+  const url = new URL(`worker.js${SHARD_QUERY}`, import.meta.url).href;
   let port;
   const begin = () => {
     const worker = new SharedWorker(policy ? policy.createScriptURL(url) : url, {type: "module"});

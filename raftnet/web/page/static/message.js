@@ -84,6 +84,15 @@ const traceback = example =>
         ),
   );
 
+function body(message, opened) {
+  if ("text" in opened) {
+    return h("p", {class: "text body whole", dir: "auto", tabindex: 0}, opened.text);
+  }
+  if (message.size === 0) return h("p", {class: "empty"}, "(empty)");
+  const preview = message.call ?? [message.text, message.cut && "…"];
+  return h("p", {class: "text body", dir: "auto"}, preview);
+}
+
 // Adds a part of a message to `opened`, or removes it.
 export async function expand(opened, part, {path}, id) {
   const route = `${part === "traceback" ? "" : "page/"}queues/${path}/messages/${id}`;
@@ -99,7 +108,7 @@ export async function expand(opened, part, {path}, id) {
 // `find` is the text of the search that has found the message.
 export function row(message, options) {
   const {kind, path, now, opened, toggle, buttons, isGone, isLimited, find} = options;
-  const {id, last, cut, task, call} = message;
+  const {id, last, cut, task} = message;
   const hasRaised = last?.raised || opened.history?.some(event => event.raised);
   const label = h("b", {}, `#${id}`, task && [" ", name(task)]);
   const title = isLimited ? label : h("a", {href: `#/queues/${path}/jobs/${id}`}, label);
@@ -130,11 +139,7 @@ export function row(message, options) {
       last &&
         kind !== "waiting" && // an earlier failure is only in its history
         h("p", {class: last.failed ? reason : "about", dir: "auto"}, last.reason),
-      "text" in opened
-        ? h("p", {class: "text body whole", dir: "auto", tabindex: 0}, opened.text)
-        : message.size === 0
-          ? h("p", {class: "empty"}, "(empty)")
-          : h("p", {class: "text body", dir: "auto"}, call ?? [message.text, cut && "…"]),
+      body(message, opened),
       h(
         "p",
         {class: "about facts-line"},

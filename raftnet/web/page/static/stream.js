@@ -10,7 +10,9 @@ export const SHARD_QUERY = /^\d+$/.test(shard) ? `?shard=${shard}` : "";
 
 // `tell` gets each moment, whole, and null when the stream is down. Returns what ends it.
 export function follow(url, tell) {
-  let source, timer, moment;
+  let source;
+  let timer;
+  let moment;
   const wait = (next, ms) => {
     clearTimeout(timer);
     timer = setTimeout(next, ms);
