@@ -20,6 +20,7 @@ OUTDATED_CALLERS = "outdated_callers"
 EXPIRING_TOKENS = "expiring_tokens"
 EXPIRING_MS = 7 * 86_400_000    # that table has the tokens in use that expire within this time
 DEAD_READY = "dead_ready"       # a column of ALL_QUEUES: the part of `ready` that is in NAME.dead
+OTHER_DEAD_READY = "other_dead_ready"       # the same for dead-letter queues with other names
 
 _PAGE = struct.Struct(">IB")
 _U16 = struct.Struct(">H")

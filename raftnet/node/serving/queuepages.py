@@ -30,6 +30,7 @@ from raftnet.wire.statistics import (
     EVENT_COLUMNS,
     NOT_KNOWN,
     OLDEST_READY_MS,
+    OTHER_DEAD_READY,
     PAUSED,
     QUEUE_COLUMNS,
     QUEUES,
@@ -39,7 +40,8 @@ from raftnet.wire.statistics import (
 
 QUEUES_A_STEP = 250         # some 0.4 ms
 _COUNTED = 6                # of QUEUE_COLUMNS the first: those that make sense as sums
-_ALL_COLUMNS = ("queues", *QUEUE_COLUMNS[:_COUNTED], *EVENT_COLUMNS, BEHIND, DEAD_READY, PAUSED)
+_ALL_COLUMNS = ("queues", *QUEUE_COLUMNS[:_COUNTED], *EVENT_COLUMNS, BEHIND, DEAD_READY, PAUSED,
+                OTHER_DEAD_READY)
 _NOTHING_HAPPENED = (0, 0, 0)       # the arguments of eventcounts.numbers in `counts_of`
 _EMPTY = Queue()            # never changed
 RECENT_MS = 15 * 60_000     # long, so that a queue keeps its row between bursts
@@ -134,6 +136,7 @@ class QueuePage:
         self._sums: Sequence[int] = counts_of(_EMPTY)
         self._events: Sequence[int] = NO_EVENTS     # sums as well
         self._dead_ready = self._paused = 0
+        self._configured_dead: set[bytes] = set()   # the queues' own dead-letter queues
         self._seen: set[bytes] = set()              # names so far, with `fold_dead`
         self.is_whole = not (page.prefix or page.part or page.has_ready or page.after
                              or page.fold_dead)
@@ -238,6 +241,7 @@ class QueuePage:
                 self._dead_ready += counts[0]
             if queue.settings is not None:
                 self._paused += queue.settings.paused
+                self._configured_dead.add(queue.settings.dead_letter)
             number = 0 if column is None else counts[column] if column < _COUNTED else (
                 _rank(self._row(name, queue, machine)[column]))
             key = -number, 0, name
@@ -272,6 +276,12 @@ class QueuePage:
                 *_happened(counts, events or NO_EVENTS, machine), counts[-1],
                 int(is_paused(queue)))
 
+    def _other_dead_ready(self, machine: Machine) -> int:
+        """Return the ready messages of the dead-letter queues that DEAD_READY leaves out."""
+        by_name = machine.executor.queues.by_name
+        return sum(by_name[name].ready() for name in self._configured_dead
+                   if name in by_name and _owner(name, machine) == name)
+
     def tables(self, machine: Machine) -> list[Table]:
         """Once all were looked at."""
         self._choose()
@@ -289,7 +299,7 @@ class QueuePage:
                 Table(ALL_QUEUES, _ALL_COLUMNS, [(b"", (
                     self._count, *self._sums[:_COUNTED],
                     *_happened(self._sums, self._events, machine), self._sums[-1],
-                    self._dead_ready, self._paused))]),
+                    self._dead_ready, self._paused, self._other_dead_ready(machine)))]),
                 *([] if self._finder is None else
                   [*note_tables(self._finder.notes()), self._largest.table()])]
 

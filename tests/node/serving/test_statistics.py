@@ -272,7 +272,7 @@ class QueuesTest(StatisticsCase):
             self.assertEqual(queue[1:6], (found.ready, found.ready_bytes, found.leased,
                                           found.delayed, found.waiting), queue.name)
         self.assertEqual([queue.dead_letters for queue in told.queues], [2, 0, 0, 0, 0, 0, 0])
-        self.assertEqual(told.all_queues, {"queues": 7, "dead_ready": 2} | {
+        self.assertEqual(told.all_queues, {"queues": 7, "dead_ready": 2, "other_dead_ready": 0} | {
             column: sum(getattr(queue, column) for queue in told.queues)
             for column in QUEUE_COLUMNS if column not in ("dead_letters", "oldest_ready_ms")})
 
