@@ -83,12 +83,23 @@ class ObserverTest(ApiCase):
 
     async def test_rates(self) -> None:
         await self.observer.look()
-        for seconds, more, rate in ((0.1, 5, None), (1.9, 5, 5), (2, 30, 15)):
+        await self.observer.queues()
+        for seconds, more, steady, momentary in ((0.1, 5, None, None), (1.9, 5, 5, 5),
+                                                 (2, 30, 10, 15)):
             self.now += seconds
             self.enqueued += more
-            counted = (await self.observer.look()).queues
-            (queue,) = counted.queues.values()
-            self.assertEqual(counted.rates(queue)["enqueued"], rate)
+            await self.observer.look()
+            (queue,) = (await self.observer.queues())["queues"]
+            self.assertEqual((queue["rates"]["enqueued"], queue["momentary_rates"]["enqueued"]),
+                             (steady, momentary))
+
+    async def test_a_new_query_has_the_rates_of_the_polls(self) -> None:
+        await self.observer.look()
+        self.now += 10
+        self.enqueued += 5
+        await self.observer.look()
+        (queue,) = (await self.observer.queues())["queues"]
+        self.assertEqual(queue["rates"]["enqueued"], 0.5)
 
     async def test_a_silent_node_costs_one_short_time(self) -> None:
         silent = self.cluster.nodes[2]

@@ -11,10 +11,10 @@ is started anew makes no jump either; unless that node has led all the time sinc
 """
 
 from collections.abc import Mapping
-from math import inf
 from operator import add, ge, sub
 from typing import NamedTuple
 
+from raftnet.web.observer.counters import WHOLE_HISTORY, Source, source_of
 from raftnet.wire.statistics import EVENT_COLUMNS, QueueStatistics, Statistics
 
 # A counter that is told by its reasons has no number of its own.
@@ -22,7 +22,6 @@ COUNTED = tuple(column for column in EVENT_COLUMNS if column != "redriven" and n
     other.startswith(f"{column}_") for other in EVENT_COLUMNS))
 _KNOWN_MAX = 10_000         # queues that were named before and are not now
 _Numbers = tuple[int, ...]
-_WHOLE = "", 0
 _NONE: _Numbers = (0,) * len(COUNTED)
 
 
@@ -38,7 +37,7 @@ class Rising:
     """Of one way to name queues."""
 
     def __init__(self) -> None:
-        self._source: tuple[str, int | None] | None = None      # whose counters they were
+        self._source: Source | None = None      # whose counters they were
         self._look = 0
         self._known: dict[str, _Known] = {}
         self._had_all = False                   # the last look named all queues
@@ -47,9 +46,9 @@ class Rising:
     def take(self, leader: Statistics, queues: Mapping[str, QueueStatistics],
              sums: Mapping[str, int | None]) -> tuple[dict[str, _Numbers], _Numbers]:
         """What to show of each queue, in the order of COUNTED, and of the rest as one."""
-        source = _source(leader)
+        source = source_of(leader)
         goes_on, self._source = source == self._source, source
-        has_all = source == _WHOLE or leader.numbers.get("leader_changes", 0) <= 1
+        has_all = source == WHOLE_HISTORY or leader.numbers.get("leader_changes", 0) <= 1
         self._look += 1
         shown: dict[str, _Numbers] = {}
         named = _NONE                           # what the rest does not count
@@ -85,14 +84,6 @@ class Rising:
         if len(self._known) > len(queues) + _KNOWN_MAX:
             self._known = {name: self._known[name] for name in queues}
         return shown, self._rest_shown
-
-
-def _source(node: Statistics) -> tuple[str, int | None]:
-    """Equal for two answers whose counters go on from one to the other."""
-    numbers = node.numbers
-    if numbers.get("counted_after", inf) <= 1:      # the first entry says who the founders are
-        return _WHOLE
-    return node.address, numbers.get("starts")
 
 
 def _sum(one: _Numbers, other: _Numbers) -> _Numbers:

@@ -14,8 +14,8 @@ from raftnet.report.shardfindings import view_of
 from raftnet.web.metrics.format import head, label_of, lines, pairs
 from raftnet.web.metrics.rising import COUNTED, Rising
 from raftnet.web.metrics.table import METRICS, Scrape
+from raftnet.web.observer.counters import sums_without
 from raftnet.web.observer.observer import Observer
-from raftnet.web.observer.past import sums_without
 from raftnet.wire.celeryqueues import is_celery_replies
 from raftnet.wire.statistics import QueueStatistics, Statistics
 

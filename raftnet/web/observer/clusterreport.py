@@ -24,7 +24,7 @@ from raftnet.report import why
 from raftnet.report.clusterview import ClusterView, Finding, Look
 from raftnet.report.jsonforms import Object
 from raftnet.report.statusview import members_object, status_object
-from raftnet.web.observer.past import Counted
+from raftnet.web.observer.counters import Counters
 from raftnet.wire.statistics import Statistics
 
 _OF_MEMBER = ("match_index", "rtt_ms", "rtt_slow_ms", "loss_permille")
@@ -43,7 +43,7 @@ class ClusterReport:
     answer, both by the address that was asked."""
 
     def __init__(self, moment: Moment, look: Look, earlier: Look | None,
-                 told: dict[str, Statistics], queues: Counted | None,
+                 told: dict[str, Statistics], queues: Counters | None,
                  answered: dict[str, float]) -> None:
         self.moment = moment
         self.look = look
@@ -51,6 +51,10 @@ class ClusterReport:
         self.queues = queues            # as the leader counts them
         self._earlier = earlier
         self._answered = answered
+
+    def time_of(self, at: float) -> float:
+        """Return a recent time of clocks.clock in seconds since 1970."""
+        return self.moment.time - (self.moment.at - at)
 
     @cached_property
     def view(self) -> ClusterView:

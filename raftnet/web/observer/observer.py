@@ -38,8 +38,9 @@ from raftnet.report.largestfindings import key_count
 from raftnet.web.observer.asking import Asking
 from raftnet.web.observer.baselines import Baselines
 from raftnet.web.observer.clusterreport import ClusterReport, Moment
+from raftnet.web.observer.counters import RATED, STEADY_S, Counters, Rates, RateWindow
 from raftnet.web.observer.knownstore import KnownStore
-from raftnet.web.observer.past import APART_S, RATES_S, Counted, Past
+from raftnet.web.observer.past import APART_S, Past
 from raftnet.web.observer.scans import Scans, rest_s
 from raftnet.web.observer.sharedread import SharedRead
 from raftnet.wire.requests import NodeStatus
@@ -67,9 +68,16 @@ class _Page:
     """A query for queues, and its latest result."""
 
     def __init__(self) -> None:
-        self.past: Past[Counted] = Past(RATES_S)
-        self.asked: asyncio.Task[tuple[Moment, Counted]] | None = None
+        self.steady = RateWindow(STEADY_S)
+        self.momentary = RateWindow(APART_S)
+        self.asked: asyncio.Task[tuple[Moment, Counters]] | None = None
         self.fresh_until = 0.0
+
+
+def _rounded(rates: Rates | None) -> Rates:
+    if rates is None:
+        return dict.fromkeys(RATED)
+    return {column: rate and round(rate, 3) for column, rate in rates.items()}
 
 
 class Observer:
@@ -162,17 +170,17 @@ class Observer:
             asking.views.clear()        # the cluster may have become a shard
             if numbers:
                 self._start_check()
-        counted = None
+        counters = None
         for address, each in numbers.items():
             if answered[address] is leader:
-                counted = scanned[address].counted
+                counters = scanned[address].counters
                 if key_count(each):
                     look = look._replace(figures=await self.figures(address, _FIGURES_S))
                 if may_have_backlogs(each):
                     look = look._replace(backlogs=await self._recent_backlogs(address, each))
         earlier = self._looks.before(moment.at)
         self._looks.note(moment.at, look)
-        return ClusterReport(moment, look, earlier and earlier[1], numbers, counted,
+        return ClusterReport(moment, look, earlier and earlier[1], numbers, counters,
                              dict(self._answered))
 
     async def figures(self, leader: str, wait_s: float) -> Figures:
@@ -198,9 +206,10 @@ class Observer:
         """Return the queues that the leader selects for these arguments of Client.statistics.
 
         Each of `queues` has the columns of `stats` (peers.md, Queue statistics), `queue_base64`
-        if its name is not UTF-8, and `rates`: events per second, null if not known yet.
-        `all_queues` has the sums of all queues, their number (`queues`) and their `rates`. `time`
-        is in seconds since 1970. Raises NoAnswerError if no leader answers."""
+        if its name is not UTF-8, and events per second, which are null if not known yet: `rates`
+        over the last STEADY_S, and `momentary_rates` since the previous query. `all_queues` has
+        the sums of all queues and their number (`queues`). `time` is in seconds since 1970.
+        Raises NoAnswerError if no leader answers."""
         question = count, order, prefix, part, has_ready, after, fold_dead
         page = self._pages.pop(question, None) or _Page()
         self._pages[question] = page
@@ -208,16 +217,20 @@ class Observer:
             self._pages.popitem(last=False)
         if page.asked is None or page.asked.done() and clock() >= page.fresh_until:
             page.asked = asyncio.create_task(self._ask_queues(page, *question))
-        moment, counted = await asyncio.shield(page.asked)
-        queues = [text_object("queue", name.encode("utf-8", "surrogateescape"))
-                  | queue.columns() | {"rates": counted.rates(queue)}
-                  for name, queue in counted.queues.items()]
-        return {"time": round(moment.time, 3), "queues": queues,
-                "all_queues": counted.sums | {"rates": counted.all_rates}}
+        moment, counters = await asyncio.shield(page.asked)
+        queues = []
+        for name, queue in counters.queues.items():
+            # The polls' window comes first, because it is already full when a query is new.
+            steady = self._scans.window.rates(name) or page.steady.rates(name)
+            rates = {"rates": _rounded(steady),
+                     "momentary_rates": _rounded(page.momentary.rates(name))}
+            queues.append(text_object("queue", name.encode("utf-8", "surrogateescape"))
+                          | queue.columns() | rates)
+        return {"time": round(moment.time, 3), "queues": queues, "all_queues": counters.sums}
 
     async def _ask_queues(self, page: _Page, count: int, order: str, prefix: str, part: str,
                           has_ready: bool, after: QueueStatistics | None,
-                          fold_dead: bool) -> tuple[Moment, Counted]:
+                          fold_dead: bool) -> tuple[Moment, Counters]:
         leader = self._leader if clock() - self._led_at <= _LED_S_MAX else None
         if leader is None and self.has_other_cluster:
             leader = ClusterView(await self._ask_all({})).leader
@@ -230,11 +243,12 @@ class Observer:
                                              fold_dead=fold_dead)
         if isinstance(told, str):
             raise NoAnswerError(told, True)
-        counted = Counted(told, page.past.before(moment.at), moment.at)
-        page.past.note(moment.at, counted)
+        counters = Counters(told, moment.at, is_filtered=True)
+        page.steady.add(counters)
+        page.momentary.add(counters)
         now = clock()
         page.fresh_until = now + max(APART_S, rest_s(told, now - moment.at))
-        return moment, counted
+        return moment, counters
 
     async def every_queue(self, leader: Statistics) -> dict[str, QueueStatistics]:
         """Return the leader's queues, at most EVERY_MAX, or {} if it does not answer. The leader

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from raftnet.client.core.clocks import clock
 from raftnet.web.observer.asking import Asking
-from raftnet.web.observer.past import RATES_S, Counted, Past
+from raftnet.web.observer.counters import STEADY_S, Counters, RateWindow
 from raftnet.wire.statistics import Statistics
 
 QUEUES_SHOWN = 500          # the fullest queues in a report
@@ -21,10 +21,10 @@ _WAIT_S = 2.0               # for a pause, and for a scan; Prometheus allows a s
 
 
 class Scan(NamedTuple):
-    """A node's statistics. `counted` is None if they lack the queues."""
+    """A node's statistics. `counters` is None if they lack the queues."""
 
     told: Statistics
-    counted: Counted | None
+    counters: Counters | None
 
 
 def rest_s(told: Statistics, took_s: float) -> float:
@@ -40,7 +40,7 @@ class Scans:
 
     def __init__(self, asking: Asking) -> None:
         self._asking = asking
-        self._counts: Past[Counted] = Past(RATES_S)
+        self.window = RateWindow(STEADY_S)
         self._leader = "", 0                        # the address and the term of the latest scan
         self._task: asyncio.Task[None] | None = None
         self._began = 0.0
@@ -92,7 +92,7 @@ class Scans:
         if isinstance(told, str):
             self._latest = None
             return
-        counted = Counted(told, self._counts.before(at), at)
-        self._counts.note(at, counted)
-        self._latest = Scan(told, counted)
+        counters = Counters(told, at)
+        self.window.add(counters)
+        self._latest = Scan(told, counters)
         self._rests_until = clock() + rest_s(told, clock() - self._began)

@@ -8,6 +8,7 @@ headlines.py  the order and colour of those sentences
 othershards.py    the problems of a store's other shards, among those sentences
 events.py     elections, outages and changes of members, as they are seen
 rings.py      figures of the last hours, in a file of fixed size
+recorder.py, plots.py     writing those figures, and reading them as rates and totals
 queues.py, queueview.py, workers.py, log.py, keys.py    the data for each view
 schedules.py, tasks.py    the views that cover every shard
 jobview.py, groups.py     one job with its workflow; a queue's largest groups

@@ -7,6 +7,7 @@ from raftnet.web.observer.clusterreport import ClusterReport
 from raftnet.web.page.events import Events
 from raftnet.web.page.files import version
 from raftnet.web.page.headlines import finding_objects
+from raftnet.web.page.recorder import message_totals
 from raftnet.wire.address import parse_address
 
 _COPIED = ("address", "term", "voter", "lag", "rtt_ms", "match_index", "next_index", "log_bytes",
@@ -26,6 +27,8 @@ def moment_object(report: ClusterReport, events: Events, is_read_only: bool) -> 
         "findings": finding_objects(report),
         "news": events.news(report.moment.time) if leader is not None else None,
         "events": events.number,
+        "totals": None if report.queues is None else message_totals(report.queues),
+        "has_celery": bool(report.look.figures and report.look.figures.celery_queues()),
         "program": CLIENT_PROGRAM,
         "join": new_node_command(NEW_ADDRESS, contact, is_secured=report.look.has_credential),
         "nodes": nodes(report, events)} | ({"shard": shard} if (shard := shard_of(report)) else {})
@@ -62,5 +65,6 @@ def nodes(report: ClusterReport, events: Events) -> list[Object]:
             "error": None if node["reachable"] else node["error"],
             "voted_for": names.get(numbers.get("voted_for")),
             "disk_free": numbers.get("disk_free_bytes"),
-            "memory": limits.get("memory", {}).get("used")}
+            "memory": limits.get("memory", {}).get("used"),
+            "memory_limit": limits.get("memory", {}).get("maximum")}
     return sorted(found.values(), key=lambda node: parse_address(node["address"]))

@@ -1,14 +1,14 @@
-"""Queue data for the dashboard: the list, each queue's figures, and the plots."""
+"""Queue data for the dashboard: the list, and each queue's figures."""
 
 import base64
-import time
 from urllib.parse import quote_from_bytes, unquote_to_bytes
 
 from raftnet.client.values.checks import to_bytes
 from raftnet.errors import MalformedError
 from raftnet.report.jsonforms import Object, printable
-from raftnet.web.observer.past import RATED
-from raftnet.web.page.rings import ALL, POINTS, STEPS, Point
+from raftnet.web.observer.counters import RATED
+from raftnet.web.page.plots import Period
+from raftnet.web.page.rings import STEPS, Point
 from raftnet.web.page.stream import Stream
 from raftnet.wire.statistics import QUEUE_COLUMNS, QueueStatistics
 
@@ -28,9 +28,6 @@ def link_to(name: bytes) -> Object:
     return {"name": printable(name), "path": path_of(name)}
 
 
-# --- the list
-
-
 async def list_queues(stream: Stream, limit: int, order: str, find: str, backlog: bool,
                       after: str) -> Object:
     """Return a page of queues. `after` is the previous page's `more`. Raises MalformedError."""
@@ -42,11 +39,12 @@ async def list_queues(stream: Stream, limit: int, order: str, find: str, backlog
     shown = found["queues"][:limit]
     last = shown[-1] if 0 < limit < len(found["queues"]) else None
     celery_queues = _celery_queues(stream)
+    period = Period(stream.rings, STEPS[0])
     return {"time": found["time"], "count": found["all_queues"].get("queues") or 0,
             "behind": found["all_queues"].get("behind") or 0,
-            "queues": [_row(stream, queue) | {"celery": name_of(queue) in celery_queues}
+            "queues": [_row(queue, period) | {"celery": name_of(queue) in celery_queues}
                        for queue in shown],
-            "lines": _axis(STEPS[0]), "totals_since": _totals_since(stream),
+            "lines": period.axis(), "totals_since": _totals_since(stream),
             "more": last and f"{last.get(order) or 0}/{path_of(name_of(last))}"}
 
 
@@ -64,26 +62,18 @@ def name_of(queue: Object) -> bytes:
     return to_bytes(queue["queue"]) if known is None else base64.b64decode(known)
 
 
-def _rates(stream: Stream, queue: Object) -> Object:
-    """Return the queue's rates. A new query has none yet, so use the latest report's."""
-    rates, report = queue["rates"], stream.report
-    if rates["enqueued"] is None and report is not None and report.queues is not None:
-        known = report.queues.queues.get(name_of(queue).decode("utf-8", "surrogateescape"))
-        return rates if known is None else report.queues.rates(known)
-    return rates
-
-
-def _row(stream: Stream, queue: Object) -> Object:
+def _row(queue: Object, period: Period) -> Object:
     name = name_of(queue)
-    line = _line(stream, name, STEPS[0])
-    return ({"name": queue["queue"], "path": path_of(name),
-             "line": [point and point.ready for point in line]}
-            | {column: queue[column] for column in _COLUMNS} | _activity(stream, queue, line))
+    points = period.points(name)
+    lines = {"line": [point and point.ready for point in points],
+             "out_line": period.rates(points, "out")}
+    return ({"name": queue["queue"], "path": path_of(name)} | lines
+            | {column: queue[column] for column in _COLUMNS} | _activity(queue, points))
 
 
-def _activity(stream: Stream, queue: Object, line: list[Point | None]) -> Object:
+def _activity(queue: Object, line: list[Point | None]) -> Object:
     """Return the figures that both the table and a queue's view show."""
-    rates = _rates(stream, queue)
+    rates = queue["rates"]
     return {"in": rates["enqueued"], "out": rates["acknowledged"], "failing": rates["returned"],
             "pool": _pool(queue, rates, line), "paused": bool(queue["paused"])} | {
         column: queue[column]
@@ -127,30 +117,5 @@ async def figures(stream: Stream, name: bytes) -> Object:
     """Return the figures of one queue that come from the leader's statistics."""
     found = await stream.observer.queues(1, "name", prefix=name.decode("utf-8", "surrogateescape"))
     counted = next((each for each in found["queues"] if name_of(each) == name), _UNUSED)
-    return _activity(stream, counted, _line(stream, name, STEPS[0])) | {
+    return _activity(counted, Period(stream.rings, STEPS[0]).points(name)) | {
         "totals_since": _totals_since(stream), "celery": name in _celery_queues(stream)}
-
-
-# --- plots
-
-
-def _line(stream: Stream, name: bytes, step: int) -> list[Point | None]:
-    """Return a queue's points. If only this queue lacks a point, it had no messages then."""
-    known = stream.rings.line(ALL, step)
-    return [point or (Point(0, 0, 0, 0) if all_queues else None) for point, all_queues
-            in zip(stream.rings.line(name, step), known, strict=True)]
-
-
-def _axis(step: int) -> Object:
-    """Return the time of a line's first point, and the seconds between points."""
-    return {"start": (int(time.time()) // step - POINTS + 1) * step, "step": step}
-
-
-def plot(stream: Stream, name: bytes, span_s: int) -> Object:
-    """Return the plot of the last `span_s` seconds, or of the next longer span available. An empty
-    name means all queues."""
-    step = next((step for step in STEPS if step * POINTS >= span_s), STEPS[-1])
-    points = _line(stream, name, step)
-    return _axis(step) | {
-        title: [None if point is None else round(point[place], 2) for point in points]
-        for place, title in enumerate(("ready", "leased", "in", "out", "failed"))}

@@ -15,8 +15,7 @@ import mmap
 import os
 import stat
 import struct
-import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import BinaryIO, NamedTuple, Self
 
 import raftnet
@@ -38,11 +37,16 @@ _MAGIC = b"raftnet plots 1\n"
 _EVENTS_BYTES = 1 << 16
 _EVENTS = struct.Struct("<I")                   # length of the JSON text behind it
 _HEAD = struct.Struct("<IB255s")                # when it was written last, the name
-# Time / step, samples, `failed`, and the rest of a Point. For 0.1.0, `failed` is the upper half of
-# `samples`, which it leaves at 0.
+# Time / step, `watched`, `failed`, and the rest of a Point. For 0.1.0, `failed` is the upper half of
+# `watched`, which it leaves at 0.
 _POINT = struct.Struct("<IHe4f")
 _HALF_MAX = 65_504
-_SLOT_BYTES = _HEAD.size + len(STEPS) * POINTS * _POINT.size
+# `watched` is _UNWATCHED plus the recorded time, in ticks of the step. Up to 0.3.0, it was a small
+# number of samples, and the point stood for its whole step.
+_UNWATCHED = 1 << 15
+_TICKS = 10_000                                 # in one step
+_RING_BYTES = POINTS * _POINT.size
+_SLOT_BYTES = _HEAD.size + len(STEPS) * _RING_BYTES
 _CLUSTER_BYTES = 16
 _EVENTS_AT = len(_MAGIC) + _CLUSTER_BYTES
 _FIRST = _EVENTS_AT + _EVENTS_BYTES
@@ -57,6 +61,35 @@ class Point(NamedTuple):
     into: float
     out: float
     failed: float = 0.0
+
+
+class _Part(NamedTuple):
+    """The part of an interval that lies within one step."""
+
+    step: int
+    moment: int             # the time / step
+    share: float            # of the step
+    ticks: int              # the same, rounded so that the parts of a step add up
+
+
+def _parts(step: int, since: float, until: float) -> Iterator[_Part]:
+    for moment in range(int(since // step), math.ceil(until / step)):
+        start = max(0.0, (since - moment * step) / step)
+        end = min(1.0, (until - moment * step) / step)
+        yield _Part(step, moment, end - start, round(end * _TICKS) - round(start * _TICKS))
+
+
+def _ticks(watched: int) -> int:
+    return watched - _UNWATCHED if watched >= _UNWATCHED else _TICKS
+
+
+def _ring(slot: int, step: int) -> int:
+    return slot + _HEAD.size + STEPS.index(step) * _RING_BYTES
+
+
+def _moments(step: int, now: float) -> range:
+    newest = int(now) // step
+    return range(newest - POINTS + 1, newest + 1)
 
 
 def default_folder(servers: Iterable[str]) -> str:
@@ -157,39 +190,37 @@ class Rings:
 
     # --- figures
 
-    def add(self, figures: Iterable[tuple[bytes, Point]], now: float | None = None) -> None:
-        """Points of now, by name of the queue."""
-        now = time.time() if now is None else now
-        for name, point in figures:
+    def add(self, points: Iterable[tuple[bytes, Point]], since: float, until: float) -> None:
+        """Add each queue's point for an interval, in seconds since 1970. The interval's events are
+        spread evenly over the steps that it touches."""
+        parts = [part for step in STEPS for part in _parts(step, since, until)]
+        for name, point in points:
             place = self._places.get(name) or self._take_place(name)
-            _HEAD.pack_into(self._map, place, int(now), len(name), name)
-            place += _HEAD.size
-            for step in STEPS:
-                self._add(place, step, int(now) // step, point)
-                place += POINTS * _POINT.size
+            _HEAD.pack_into(self._map, place, int(until), len(name), name)
+            for part in parts:
+                self._add(_ring(place, part.step), part, point)
 
-    def _add(self, ring: int, step: int, moment: int, point: Point) -> None:
-        """Of several points of one moment: the most messages, and the mean of what passed."""
-        place = ring + moment % POINTS * _POINT.size
-        known, samples, failed, ready, leased, into, out = _POINT.unpack_from(self._map, place)
-        if known == moment:
-            rest = 1 / (samples + 1)
-            failed += (point.failed - failed) * rest
-            if failed and step != STEPS[0]:
-                failed = self._mean_failed(ring, step, moment)
-            point = Point(max(ready, point.ready), max(leased, point.leased),
-                          into + (point.into - into) * rest, out + (point.out - out) * rest, failed)
-        else:
-            samples = 0
-        _POINT.pack_into(self._map, place, moment, min(samples + 1, _HALF_MAX),
-                         max(0, min(point.failed, _HALF_MAX)), *point[:-1])
+    def _add(self, ring: int, part: _Part, point: Point) -> None:
+        """A stored point keeps the highest numbers of messages, and adds up the events."""
+        place = ring + part.moment % POINTS * _POINT.size
+        moment, watched, failed, ready, leased, into, out = _POINT.unpack_from(self._map, place)
+        if moment != part.moment:
+            watched, failed, ready, leased, into, out = _UNWATCHED, 0, 0, 0, 0, 0
+        if point.failed and part.step == STEPS[0]:
+            failed += point.failed * part.share
+        elif point.failed:
+            failed = self._failed_in_finer_ring(ring, part)
+        watched = min(_UNWATCHED + _ticks(watched) + part.ticks, _HALF_MAX)
+        _POINT.pack_into(self._map, place, part.moment, watched, max(0, min(failed, _HALF_MAX)),
+                         max(ready, point.ready), max(leased, point.leased),
+                         into + point.into * part.share, out + point.out * part.share)
 
-    def _mean_failed(self, ring: int, step: int, moment: int) -> float:
-        """Average the next finer ring, because 16 bits are too few for a long running mean."""
-        ratio = step // STEPS[STEPS.index(step) - 1]
-        rates = [failed for known, _, failed, *_ in _POINT.iter_unpack(
-            self._map[ring - POINTS * _POINT.size:ring]) if known // ratio == moment]
-        return sum(rates) / len(rates)
+    def _failed_in_finer_ring(self, ring: int, part: _Part) -> float:
+        """Add up the next finer ring, because 16 bits are too few for a long running sum."""
+        ratio = part.step // STEPS[STEPS.index(part.step) - 1]
+        finer = _POINT.iter_unpack(self._map[ring - _RING_BYTES:ring])
+        return sum(failed for moment, _, failed, *_ in finer
+                   if moment // ratio == part.moment) / ratio
 
     def _take_place(self, name: bytes) -> int:
         """A free slot, or that of the queue that was written least lately."""
@@ -203,17 +234,24 @@ class Rings:
         self._places[name] = place
         return place
 
-    def line(self, name: bytes, step: int, now: float | None = None) -> list[Point | None]:
-        """The last turn of the ring with that step, the oldest first; None: not known."""
-        newest = int(time.time() if now is None else now) // step
-        place = self._places.get(name)
-        if place is None:
-            return [None] * POINTS
-        ring = place + _HEAD.size + STEPS.index(step) * POINTS * _POINT.size
-        found = {moment: Point(*figures[1:], *figures[:1]) for moment, _, *figures
-                 in _POINT.iter_unpack(self._map[ring:ring + POINTS * _POINT.size])
-                 if all(map(math.isfinite, figures))}
-        return [found.get(moment) for moment in range(newest - POINTS + 1, newest + 1)]
+    def line(self, name: bytes, step: int, now: float) -> list[Point | None]:
+        """Return the stored points of a ring, the oldest first, with None for a step that has none.
+        Their rates are the events divided by the whole step, however much of it was watched."""
+        found = {moment: Point(ready, leased, into, out, failed)
+                 for moment, _, failed, ready, leased, into, out in self._stored(name, step)
+                 if math.isfinite(failed + ready + leased + into + out)}
+        return [found.get(moment) for moment in _moments(step, now)]
+
+    def watched(self, step: int, now: float) -> list[float]:
+        """Return, for each point of a line, the share of its step that was recorded."""
+        found = {moment: _ticks(watched) for moment, watched, *_ in self._stored(ALL, step)}
+        return [found.get(moment, 0) / _TICKS for moment in _moments(step, now)]
+
+    def _stored(self, name: bytes, step: int) -> Iterable[tuple]:
+        if name not in self._places:
+            return ()
+        ring = _ring(self._places[name], step)
+        return _POINT.iter_unpack(self._map[ring:ring + _RING_BYTES])
 
     # --- events
 

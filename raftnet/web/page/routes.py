@@ -22,6 +22,8 @@ from raftnet.web.page import (
     tasks,
     workers,
 )
+from raftnet.web.page.plots import Period
+from raftnet.web.page.rings import ALL
 from raftnet.web.page.routing import number_up_to, page_route, stream_of
 
 _EVENTS = "text/event-stream; charset=utf-8"
@@ -33,6 +35,10 @@ def _order(text: str) -> str:
     if text not in ORDERS:
         raise MalformedError(f"expected one of {', '.join(ORDERS)}, got {text[:50]!a}")
     return text
+
+
+def _period(call: Call) -> Period:
+    return Period.of_span(stream_of(call).rings, call.given.get("span", 0))
 
 
 async def index(call: Call) -> Response:
@@ -66,13 +72,12 @@ async def list_queues(call: Call) -> Response:
 
 async def plot_all(call: Call) -> Response:
     """Return the plot of all queues together."""
-    return answers.document(queues.plot(stream_of(call), b"", call.given.get("span", 0)))
+    return answers.document(_period(call).plot(ALL))
 
 
 async def plot_queue(call: Call) -> Response:
     """Return the plot of one queue."""
-    return answers.document(queues.plot(stream_of(call), call.names["queue"],
-                                        call.given.get("span", 0)))
+    return answers.document(_period(call).plot(call.names["queue"]))
 
 
 async def read_log(call: Call) -> Response:

@@ -15,18 +15,15 @@ from collections.abc import AsyncGenerator
 from typing import Self
 
 from raftnet.client.calls.steps import OwnPart
-from raftnet.client.values.checks import to_bytes
 from raftnet.report.jsonforms import Object
 from raftnet.web.http.messages import Problem
 from raftnet.web.observer.clusterreport import ClusterReport
 from raftnet.web.observer.observer import Observer
-from raftnet.web.observer.past import sums_without
 from raftnet.web.page.events import Events
 from raftnet.web.page.moment import moment_object, shard_of
 from raftnet.web.page.othershards import OtherShards, with_other_shards
-from raftnet.web.page.rings import ALL, STEPS, Point, Rings
-from raftnet.wire.celeryqueues import BACKLOG_MS, is_celery_internal, is_celery_replies
-from raftnet.wire.statistics import DEAD_READY, QueueStatistics
+from raftnet.web.page.recorder import Recorder
+from raftnet.web.page.rings import STEPS, Rings
 
 PAUSE_S = 1.0               # between two moments
 _HASTE_S = 0.2              # between two moments during an election
@@ -45,6 +42,7 @@ class Stream:
         self.observer = observer
         self.is_read_only = is_read_only
         self.rings = _open_rings(plots)
+        self._recorder = Recorder(self.rings)
         self.events = Events(self.rings)
         self.report: ClusterReport | None = None         # the newest
         self._led_at = 0.0                      # when a leader was last seen
@@ -100,7 +98,8 @@ class Stream:
     async def _take(self, report: ClusterReport) -> None:
         self._check_cluster(report)
         self.events.look(report)
-        self._record(report)
+        if report.queues is not None:
+            self._recorder.record(report.queues, report.time_of(report.queues.at))
         if self._watchers:
             moment = moment_object(report, self.events, self.is_read_only)
             if self._other_shards and "shard" in moment:
@@ -122,21 +121,6 @@ class Stream:
             self.replaced.set_result(
                 f"{leader.address} now belongs to cluster {leader.cluster_id.hex()}, but this "
                 f"process served cluster {first.hex()}: restart it to serve the new cluster")
-
-    def _record(self, report: ClusterReport) -> None:
-        """Record points for the plots. An idle queue needs none. Dead letters are no backlog."""
-        counted = report.queues
-        if counted is None or counted.all_rates["enqueued"] is None:
-            return
-        hidden = {name: queue for name, queue in counted.queues.items() if _has_no_plot(queue)}
-        whole = _point(sums_without(counted.sums, hidden.values()),
-                       counted.rates_without(hidden.values()))
-        points = [(ALL, whole._replace(ready=whole.ready - (counted.sums.get(DEAD_READY) or 0)))]
-        points += [(name.encode("utf-8", "surrogateescape"), point)
-                   for name, queue in counted.queues.items()
-                   if name not in hidden
-                   and any(point := _point(queue._asdict(), counted.rates(queue)))]
-        self.rings.add(points, report.moment.time)
 
     async def newest(self) -> ClusterReport:
         """Return the report that was last shown if it is recent, or else a new one."""
@@ -210,16 +194,3 @@ def _open_rings(path: str | None) -> Rings:
         reason = error.strerror or str(error)
     _LOG.warning("plots are kept in memory only and will be lost on restart: %s: %s", path, reason)
     return Rings()
-
-
-def _has_no_plot(queue: QueueStatistics) -> bool:
-    """Return whether this is one of Celery's own queues, and has no backlog. A reply queue never
-    has a plot, because health checks would take all places in the file."""
-    name = to_bytes(queue.name)
-    has_backlog = (queue.oldest_ready_ms or 0) >= BACKLOG_MS
-    return is_celery_replies(name) or (is_celery_internal(name) and not has_backlog)
-
-
-def _point(numbers: Object, rates: dict[str, float | None]) -> Point:
-    return Point(numbers.get("ready") or 0, numbers.get("leased") or 0,
-                 rates["enqueued"] or 0, rates["acknowledged"] or 0, rates["returned"] or 0)

@@ -100,7 +100,9 @@ class Survey:
     def __init__(self, part: str = "") -> None:
         self.time = 0.0
         self.consumers: Activities = {}
-        self.rates: dict[bytes, float] = {}         # deliveries per second, by queue
+        # Deliveries per second, by queue: at this moment, and the averages that the view shows.
+        self.rates: dict[bytes, float] = {}
+        self.steady_rates: dict[bytes, float] = {}
         self.paused: set[bytes] = set()
         self.left_out = {"leased": 0, "waiting": 0}
         self.is_old = False                         # the cluster has older nodes
@@ -125,7 +127,7 @@ class Survey:
                                        for order in self.left_out))
         counted = {name_of(queue): queue for page in pages for queue in page["queues"]
                    if not is_celery_internal(name_of(queue))}
-        rates = {name: queue["rates"]["delivered"] or 0 for name, queue in counted.items()}
+        rates = _delivery_rates(counted, "momentary_rates")
         known = {name for queues in self.consumers.values() for name in queues}
         # The counts are up to a second old, so both kinds of request go to every active queue.
         active = {name: queue for name, queue in counted.items()
@@ -140,6 +142,7 @@ class Survey:
             _read_queue(client, leader, name, limits["leased"][name], limits["waiting"][name])
             for name, queue in active.items()))
         self.rates, self.is_old = rates, is_old
+        self.steady_rates = _delivery_rates(counted, "rates")
         self.paused = {name for name, queue in counted.items() if queue["paused"]}
         readings = dict(zip(active, found, strict=True))
         if stream.report and stream.report.look.figures:
@@ -190,10 +193,15 @@ class Survey:
         """Return a copy that also has the consumers and queues of a wider survey."""
         both = copy.copy(self)
         both.rates, both._last_seen = wider.rates | self.rates, wider._last_seen | self._last_seen
+        both.steady_rates = wider.steady_rates | self.steady_rates
         both.paused = wider.paused | self.paused
         both.consumers = wider.consumers | {consumer: wider.consumers.get(consumer, {}) | queues
                                             for consumer, queues in self.consumers.items()}
         return both
+
+
+def _delivery_rates(queues: dict[bytes, Object], field: str) -> dict[bytes, float]:
+    return {name: queue[field]["delivered"] or 0 for name, queue in queues.items()}
 
 
 def _add_running(readings: dict[bytes, Reading], figures: Figures, now: float) -> None:
@@ -307,7 +315,7 @@ def _row(survey: Survey, state: str, consumer: Consumer, queues: dict[bytes, Act
         "state": state, "seen": max(each.seen for each in queues.values()),
         "waits": sum(each.waits for each in queues.values()),
         "queue_count": len(queues), "held": len(held),
-        "queues": [link_to(name) | {"rate": survey.rates.get(name, 0),
+        "queues": [link_to(name) | {"rate": survey.steady_rates.get(name, 0),
                                     "paused": name in survey.paused} for name in sorted(first)],
         "messages": [{"id": each.id, "attempt": each.attempt, "since": round(each.since, 1),
                       "queue": link_to(each.queue), "text": _preview(each)}

@@ -31,7 +31,7 @@ class QueuesTest(unittest.TestCase):
         with Rings(plots) as rings:
             for at in range(now - POINTS * STEPS[0], now, STEPS[0]):
                 point = Point(at % 3_600, at % 60, 5, 4)
-                rings.add([(ALL, point), (b"plotted", point)], at)
+                rings.add([(ALL, point), (b"plotted", point)], at, at + STEPS[0])
         cls.whole = cls.enterClassContext(Whole(1, "--plots", plots))
         cls.browser = cls.enterClassContext(Browser())
 

@@ -1,17 +1,15 @@
 """Celery's own queues, and vanished queues, in the dashboard, the metrics and the statistics."""
 
 import uuid
-from types import SimpleNamespace
-from unittest import mock
 
 from raftnet.machine.contents.queues import GONE_MAX
 from raftnet.node.serving.queuenotes import NO_CONSUMER_MS
 from raftnet.node.serving.queuepages import RECENT_MS, QueuePage
 from raftnet.web.metrics.rising import Rising
 from raftnet.web.metrics.scraper import _rows
-from raftnet.web.observer.past import Counted
+from raftnet.web.observer.counters import Counters
+from raftnet.web.page.recorder import Recorder
 from raftnet.web.page.rings import ALL, STEPS, Point
-from raftnet.web.page.stream import Stream
 from raftnet.wire import commands, queuecommands
 from raftnet.wire.celeryqueues import BACKLOG_MS
 from raftnet.wire.queuenotes import notes_in
@@ -131,12 +129,14 @@ class StatisticsTest(CeleryCase):
 
 class PlotsTest(CeleryCase):
     def points(self, earlier):
-        """Return the points of the second since the earlier statistics."""
-        counted = Counted(self.fullest(), (0, Counted(earlier, None, 0)), 1)
-        Stream._record(self.stream, SimpleNamespace(queues=counted, moment=mock.Mock(time=50)))
+        """Return the points of one step since the earlier statistics, with counts for rates."""
+        recorder = Recorder(self.stream.rings)
+        recorder.record(Counters(earlier, 50), 50)
+        recorder.record(Counters(self.fullest(), 60), 60)
         lines = {name: self.stream.rings.line(name.encode(), STEPS[0], 50)
                  for name in (ALL.decode(), "mail", *OWN)}
-        return {name: line[-1] for name, line in lines.items() if line[-1]}
+        return {name: point._replace(into=round(10 * point.into), out=round(10 * point.out))
+                for name, line in lines.items() if (point := line[-1])}
 
     def test_their_traffic_is_left_out(self):
         self.use("mail", COMMANDS)

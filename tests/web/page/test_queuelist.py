@@ -8,10 +8,10 @@ from unittest import mock
 from raftnet.client.values.statistics import encode_question
 from raftnet.node.serving.queuepages import QUEUES_A_STEP, RECENT_MS, QueuePage
 from raftnet.web.observer import observer
-from raftnet.web.observer.past import Counted
+from raftnet.web.observer.counters import Counters
 from raftnet.web.page import queues
+from raftnet.web.page.recorder import Recorder, message_totals
 from raftnet.web.page.rings import ALL, STEPS, Point, Rings
-from raftnet.web.page.stream import Stream
 from raftnet.wire import commands, queuecommands, schedules
 from raftnet.wire.statistics import Page, Statistics, decode_statistics
 from tests.machine.contents.test_eventcounts import told
@@ -113,8 +113,8 @@ class PoolTest(ListCase):
         self.put(b"x")
         self.page()
         for ago_s, pool in ((75, "none"), (35, "active")):
-            point = Point(1, 0, 0, 0.1)
-            self.stream.rings.add([(ALL, point), (b"q", point)], time.time() - ago_s)
+            point, at = Point(1, 0, 0, 0.1), time.time() - ago_s
+            self.stream.rings.add([(ALL, point), (b"q", point)], at - 1, at)
             self.assertEqual(self.column("pool"), {"q": pool})
 
     def test_the_consumers_of_a_paused_queue_are_not_blamed(self):
@@ -201,10 +201,23 @@ class DeadLetterTest(ListCase):
             ".dead": 1, "graveyard": 1, "live": 1, "live.dead": 2, "lost": 0, "lost.dead.dead": 1})
 
     def test_the_plot_of_all_queues_leaves_them_out(self):
-        counted = Counted(told(self.machine), (0, Counted(told(self.machine), None, 0)), 2)
-        Stream._record(self.stream, SimpleNamespace(queues=counted, moment=mock.Mock(time=50)))
+        recorder = Recorder(self.stream.rings)
+        for at in (50, 52):
+            recorder.record(Counters(told(self.machine), at), at)
         self.assertEqual([self.stream.rings.line(name, STEPS[0], 50)[-1].ready
                           for name in (ALL, b"lost.dead")], [1, 3])
+
+    def test_the_totals_count_each_dead_letter_once_and_not_as_ready(self):
+        for name in (b"a", b"b"):
+            self.configure(name, dead_letter=b"graveyard")
+        self.configure(b"c", dead_letter=b"live.dead")
+        self.configure(b"d", dead_letter=b"still empty")
+        self.put(*[b"x"] * 10, queue=b"graveyard")
+        self.put(b"1", b"2", b"3")
+        self.put(b"later", delay_ms=HOUR_MS)
+        self.lease(2)
+        self.assertEqual(message_totals(Counters(told(self.machine), 0)),
+                         {"ready": 2, "leased": 2, "delayed": 1, "behind": 0, "dead": 15})
 
     def test_pages_are_full_and_have_each_queue_once(self):
         rows = {"live": (1, 2), "lost": (0, 3)} | {

@@ -1,0 +1,136 @@
+"""The leader's counters of queues, and the rates between two of its scans."""
+
+from collections import deque
+from collections.abc import Collection, Iterator, Mapping
+from math import inf
+from typing import NamedTuple
+
+from raftnet.web.observer.past import APART_S
+from raftnet.wire.statistics import EVENT_COLUMNS, QueueStatistics, Statistics
+
+STEADY_S = 30.0             # the rates that people read are averages over this time
+GAP_S_MAX = 60.0            # counters that are further apart say nothing about the current rate
+RATED = EVENT_COLUMNS[:EVENT_COLUMNS.index("returned_nack")]
+WHOLE_HISTORY = "", 0, 0    # the source of all nodes that have counted since the cluster began
+_SAMPLES = 3                # in one span of a RateWindow
+_NEW_QUEUE = QueueStatistics.of("", dict.fromkeys(RATED, 0))
+
+Rates = dict[str, float | None]     # events per second, by column; None: not known
+Source = tuple[str, int | None, int | None]
+
+
+def source_of(node: Statistics) -> Source:
+    """Return a value that is equal for two replies whose counters can be compared. Each node
+    counts for itself, from its start or from the last snapshot that it installed."""
+    numbers = node.numbers
+    if numbers.get("counted_after", inf) <= 1:      # entry 1 founds the cluster
+        return WHOLE_HISTORY
+    return node.address, numbers.get("starts"), numbers.get("counted_after")
+
+
+def sums_without(sums: Mapping[str, int | None],
+                 queues: Collection[QueueStatistics]) -> dict[str, int | None]:
+    """Return the sums of all queues but these."""
+    found = dict(sums)
+    for queue in queues:
+        for column, number in (queue.columns() | {"queues": 1}).items():
+            total = found.get(column)
+            if total and number:
+                found[column] = max(0, total - number)
+    return found
+
+
+class Counters:
+    """The result of one scan, at the time `at` of clocks.clock. A filtered scan may leave out any
+    queue, and an unfiltered one only those beyond its limit."""
+
+    def __init__(self, told: Statistics, at: float, is_filtered: bool = False) -> None:
+        self.at = at
+        self.source = source_of(told)
+        self.queues = {queue.name: queue for queue in told.queues}
+        self.sums = told.all_queues
+        self._lists_all = not is_filtered and len(self.queues) >= (self.sums.get("queues") or 0)
+
+    def queue(self, name: str) -> QueueStatistics | None:
+        """Return a queue's counters, which are 0 if it did not exist, or None if not known."""
+        return self.queues.get(name, _NEW_QUEUE if self._lists_all else None)
+
+    def continues(self, earlier: "Counters") -> bool:
+        """Return whether the differences from an earlier scan give current rates."""
+        return self.source == earlier.source and 0 < self.at - earlier.at <= GAP_S_MAX
+
+
+class Interval(NamedTuple):
+    """Two scans with the same source."""
+
+    earlier: Counters
+    later: Counters
+
+    @property
+    def seconds(self) -> float:
+        return self.later.at - self.earlier.at
+
+    @property
+    def has_gone_back(self) -> bool:
+        """Whether a total has fallen, as it does while a new leader applies its last entries."""
+        return any((self.later.sums.get(column) or 0) < (self.earlier.sums.get(column) or 0)
+                   for column in RATED)
+
+    def rates(self, name: str) -> Rates | None:
+        """Return the rates of a queue of the later scan, or None if the earlier one left it out."""
+        before = self.earlier.queue(name)
+        if before is None:
+            return None
+        now = self.later.queues[name]
+        return {column: self._rate(getattr(before, column), getattr(now, column))
+                for column in RATED}
+
+    def rates_without(self, names: Collection[str]) -> Rates:
+        """Return the summed rates of all queues, except for these queues of the later scan."""
+        earlier = {name: queue for name in names if (queue := self.earlier.queue(name))}
+        before = sums_without(self.earlier.sums, earlier.values())
+        now = sums_without(self.later.sums, [self.later.queues[name] for name in earlier])
+        return {column: self._rate(before.get(column), now.get(column)) for column in RATED}
+
+    def _rate(self, before: int | None, now: int | None) -> float | None:
+        if before is None or now is None or now < before:
+            return None
+        return (now - before) / self.seconds
+
+
+class RateWindow:
+    """A few scans of the last `span_s` seconds, which give the average rates over that time. Until
+    the first scan is that old, the average covers the time since that scan."""
+
+    def __init__(self, span_s: float) -> None:
+        self._span_s = span_s
+        self._apart_s = max(APART_S, span_s / _SAMPLES)
+        self._samples: deque[Counters] = deque()        # the oldest first
+        self.latest: Counters | None = None
+
+    def add(self, counters: Counters) -> None:
+        """Note a new scan."""
+        samples = self._samples
+        if samples and (counters.source != samples[-1].source
+                        or counters.at - samples[-1].at > GAP_S_MAX):
+            samples.clear()
+        while len(samples) > 1 and counters.at - samples[1].at >= self._span_s:
+            samples.popleft()
+        if not samples or counters.at - samples[-1].at >= self._apart_s:
+            samples.append(counters)
+        self.latest = counters
+
+    def rates(self, name: str) -> Rates | None:
+        """Return a queue's rates up to the latest scan, or None if they are not known yet."""
+        if self.latest is None or name not in self.latest.queues:
+            return None
+        for interval in self._intervals(self.latest):
+            if (rates := interval.rates(name)) is not None:
+                return rates
+        return None
+
+    def _intervals(self, latest: Counters) -> Iterator[Interval]:
+        """Yield the intervals that are long enough for a rate, the longest first."""
+        for sample in self._samples:
+            if latest.at - sample.at >= APART_S:
+                yield Interval(sample, latest)

@@ -1,0 +1,72 @@
+"""Recorder: turns the leader's scans into the points of the plots, and into the Overview's totals.
+
+Each interval between two scans is recorded exactly once, so a plot's points add up to the change
+of the leader's counters. An interval whose counters cannot be compared leaves a gap.
+"""
+
+from raftnet.client.values.checks import to_bytes
+from raftnet.web.observer.counters import Counters, Interval, Rates, sums_without
+from raftnet.web.page.rings import ALL, Point, Rings
+from raftnet.wire.celeryqueues import BACKLOG_MS, is_celery_internal, is_celery_replies
+from raftnet.wire.statistics import DEAD_READY, OTHER_DEAD_READY, QueueStatistics
+
+
+class Recorder:
+    """The writer of one cluster's plots."""
+
+    def __init__(self, rings: Rings) -> None:
+        self._rings = rings
+        self._recorded: Counters | None = None      # the plots cover the time up to this scan
+
+    def record(self, counters: Counters, time: float) -> None:
+        """Record the interval that ends with this scan, at that time in seconds since 1970."""
+        earlier = self._recorded
+        if earlier is not None and counters.continues(earlier):
+            interval = Interval(earlier, counters)
+            if interval.has_gone_back:
+                return
+            self._rings.add(_points(interval), time - interval.seconds, time)
+        self._recorded = counters
+
+
+def message_totals(counters: Counters) -> dict[str, int]:
+    """Return the number of messages in each state. Dead letters do not count as ready."""
+    return _totals(counters, _without_plot(counters))
+
+
+def _totals(counters: Counters, hidden: dict[str, QueueStatistics]) -> dict[str, int]:
+    sums = {column: number or 0
+            for column, number in sums_without(counters.sums, hidden.values()).items()}
+    dead = sums.get(DEAD_READY, 0) + sums.get(OTHER_DEAD_READY, 0)
+    totals = {state: sums.get(state, 0) for state in ("leased", "delayed", "behind")}
+    return totals | {"ready": max(0, sums.get("ready", 0) - dead), "dead": dead}
+
+
+def _points(interval: Interval) -> list[tuple[bytes, Point]]:
+    """Return the point of all queues together, and those of the queues that were not idle."""
+    hidden = _without_plot(interval.later)
+    totals = _totals(interval.later, hidden)
+    points = [(ALL, _point(totals["ready"], totals["leased"], interval.rates_without(hidden)))]
+    for name, queue in interval.later.queues.items():
+        point = _point(queue.ready, queue.leased, interval.rates(name) or {})
+        if any(point) and name not in hidden:
+            points.append((to_bytes(name), point))
+    return points
+
+
+def _point(ready: int | None, leased: int | None, rates: Rates) -> Point:
+    return Point(ready or 0, leased or 0, into=rates.get("enqueued") or 0,
+                 out=rates.get("acknowledged") or 0, failed=rates.get("returned") or 0)
+
+
+def _without_plot(counters: Counters) -> dict[str, QueueStatistics]:
+    return {name: queue for name, queue in counters.queues.items() if _has_no_plot(queue)}
+
+
+def _has_no_plot(queue: QueueStatistics) -> bool:
+    """Return whether this is one of Celery's own queues, and has no backlog. A reply queue never
+    has a plot, because health checks would take all places in the file."""
+    name = to_bytes(queue.name)
+    if not is_celery_internal(name):
+        return False
+    return is_celery_replies(name) or (queue.oldest_ready_ms or 0) < BACKLOG_MS
