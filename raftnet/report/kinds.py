@@ -5,7 +5,7 @@ from typing import NamedTuple
 WELL, SOON, NOW = "well", "soon", "now"       # when somebody should look: green, amber, red
 FAILING = "jobs_failing"
 # The notes that `why` prints before "all_well". Scripts may expect that finding before the others.
-LEADING = (FAILING, "old_messages", "held_calls", "slow_syncs")
+LEADING = (FAILING, "old_messages", "held_calls", "slow_syncs", "losing_messages")
 # Notes about nodes that are problems for the dashboard, because a supplied alert reports the same.
 WARNINGS = ("memory_short", "disk_short", "limit_near", "slow_syncs", "emptied", "heals")
 
@@ -87,10 +87,11 @@ KINDS = {
     FAILING: Kind(SOON, "Most attempts of a task are failing.", True),
     "old_messages": Kind(SOON, "A queue is not keeping up.", True),
     "held_calls": Kind(SOON, "A queue is running out of room.", True),
+    "losing_messages": Kind(SOON, "A queue is losing messages.", True),
     "new_dead_letters": Kind(SOON, "A queue has new dead letters.", True),
     "no_consumer": Kind(SOON, "A queue has no consumer.", True),
     "long_job": Kind(SOON, "A job has been running for over an hour.", True),
-    "paused": Kind(SOON, "A queue is paused.", True),
+    "paused": Kind(WELL, "A queue is paused.", True),
     "shard_restored": Kind(NOW, "This shard was restored, and serves nothing yet."),
     "shard_given_up": Kind(NOW, "This shard is no longer part of the store.", True),
     "shard_lost": Kind(NOW, "This shard was given up.", True),

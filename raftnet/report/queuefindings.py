@@ -1,4 +1,4 @@
-"""The findings of `why` about queues: new dead letters, no consumer, a long job, a pause.
+"""The findings of `why` about queues: losses, dead letters, no consumer, a long job, a pause.
 
 They are notes, never `wrong`: the cluster itself works. The leader finds them while it scans its
 queues (node/serving/queuenotes.py). Older nodes do not, and a token with a prefix cannot read
@@ -11,14 +11,20 @@ from collections.abc import Iterator
 from raftnet.input.shellwords import queue_option
 from raftnet.report.clusterview import ClusterView, Finding
 from raftnet.report.statusview import duration
-from raftnet.wire.queuenotes import NoteKind, QueueNote, notes_in
+from raftnet.wire.queuenotes import LossCause, NoteKind, QueueNote, notes_in
 from raftnet.wire.queueresults import Reason
 
 NOTE_KINDS = {kind.name.lower(): kind for kind in NoteKind}     # by the kind of their findings
 _TEXT_MAX = 80              # characters of a name, a consumer or a reason
 _PROBLEMS: dict[int, str] = {
     NoteKind.NEW_DEAD_LETTERS: "has new dead letters", NoteKind.NO_CONSUMER: "has no consumer",
-    NoteKind.LONG_JOB: "has a long-running job", NoteKind.PAUSED: "is paused"}
+    NoteKind.LONG_JOB: "has a long-running job", NoteKind.PAUSED: "is paused",
+    NoteKind.LOSING_MESSAGES: "is losing messages"}
+_LOSS_ADVICE: dict[int, str] = {
+    LossCause.NO_CONSUMER: "It has no consumer. Start one, or stop sending to this queue",
+    LossCause.PAUSED: "It is paused. Unpause it, or stop sending to this queue",
+    LossCause.NO_PROGRESS: ("Check whether its jobs hang or fail, and whether the messages' time "
+                            "to live is shorter than their delay")}
 _REASONS: dict[int, str] = {
     Reason.LEASE_EXPIRED: "its lease expired", Reason.NACKED: "it was nacked",
     Reason.TTL_EXPIRED: "its TTL expired", Reason.OVERFLOW: "its queue was full",
@@ -51,6 +57,9 @@ def facts(note: QueueNote) -> str:
         reason = f'"{shown(note.text)}"' if note.text else _REASONS.get(note.reason, "no reason")
         return (f"{counted(note.messages, 'message')} in {shown_name(note.queue)}, the newest "
                 f"{age} ago ({reason})")
+    if note.kind == NoteKind.LOSING_MESSAGES:
+        return (f"{counted(note.messages, 'message')} expired in the last {age}, and none was "
+                "acknowledged")
     if note.kind in (NoteKind.NO_CONSUMER, NoteKind.PAUSED):
         oldest = f", the oldest for {age}" if note.age_ms else ""
         return f"{counted(note.messages, 'message')} ready{oldest}"
@@ -58,7 +67,14 @@ def facts(note: QueueNote) -> str:
     return f"message {note.message_id} has been leased{consumer} for {age}"
 
 
+def loss_advice(note: QueueNote) -> str:
+    """Return the cause of a queue's losses, and what to do."""
+    return _LOSS_ADVICE.get(note.reason, "Check its consumers")
+
+
 def _advice(note: QueueNote) -> str:
+    if note.kind == NoteKind.LOSING_MESSAGES:
+        return loss_advice(note)
     option = queue_option(note.queue)
     if note.kind == NoteKind.NEW_DEAD_LETTERS:
         return (f"Show them with `inspect {option}`, and retry them with `redrive {option}`"

@@ -388,8 +388,8 @@ def _strangers(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
                       address=status.address)
 
 
-_RULES = (failing_jobs, old_messages, held_calls, slow_syncs,       # the kinds in LEADING
-          queue_notes, _several_clusters, _digests, _same_identity, securing.refusals,
+_RULES = (failing_jobs, old_messages, held_calls, slow_syncs, queue_notes,      # LEADING comes first
+          _several_clusters, _digests, _same_identity, securing.refusals,
           _founding, _no_quorum, _no_leader, shardfindings.own_state, _strangers, damaged_pages,
           damaged_files, *findings.RULES, largest_queues, stuck_schedules, securing.rounds,
           clockfindings.differing_clocks, clockfindings.expiring_tokens, skipped_ticks)

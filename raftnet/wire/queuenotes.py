@@ -12,26 +12,35 @@ _NOTES, _TEXTS = "queue_notes", "queue_note_texts"
 
 
 class NoteKind(IntEnum):
-    """The reason for a note, the most important first. Part of the protocol: never renumber."""
+    """The reason for a note. Part of the protocol: never renumber."""
 
     NEW_DEAD_LETTERS = 1
     NO_CONSUMER = 2
     LONG_JOB = 3
     PAUSED = 4
+    LOSING_MESSAGES = 5
+
+
+class LossCause(IntEnum):
+    """Why no message of a queue with the note LOSING_MESSAGES is acknowledged."""
+
+    NO_CONSUMER = 1
+    PAUSED = 2
+    NO_PROGRESS = 3         # it has consumers
 
 
 class QueueNote(NamedTuple):
     """A queue that needs attention. Its subject is the newest dead letter, the oldest ready
-    message or the oldest lease."""
+    message, the oldest lease, or the first message that was lost."""
 
     queue: bytes
     origin: bytes           # the queue that the dead letter came from
     text: bytes             # the dead letter's reason, or the lease's consumer
     kind: int
-    messages: int           # ready messages; for LONG_JOB, leased messages
+    messages: int           # ready; for LONG_JOB leased, and for LOSING_MESSAGES expired
     age_ms: int             # of the subject
     message_id: int = 0     # of the dead letter or the leased message
-    reason: int = 0         # the dead letter's queueresults.Reason
+    reason: int = 0         # the dead letter's queueresults.Reason, or a LossCause
     is_direct: int = 0      # 1: `queue` is the current dead-letter queue of `origin`
     queues: int = 0         # all queues with a note of this kind, including those not named
 

@@ -44,6 +44,7 @@ def count_events(executor: "Executor", queue: Queue, event: int, number: int = 1
 def begin(queue: Queue) -> None:
     """Count from zero."""
     queue.done, queue.events = 0, None
+    queue.losses = None
     queue.held_before = queue.held()
     queue.leased_before = 0 if queue.leased is None else queue.leased.size
 

@@ -34,6 +34,7 @@ from raftnet.machine.contents.expiring import ExpiringSet, Rows
 from raftnet.machine.contents.groups import Groups, was_delivered
 from raftnet.machine.contents.history import shared
 from raftnet.machine.contents.leases import Lease, Leases
+from raftnet.machine.contents.losses import Losses
 from raftnet.machine.contents.message import Message, Waiting
 from raftnet.machine.contents.prioritylevel import Level
 from raftnet.machine.contents.settings import Settings
@@ -55,7 +56,7 @@ class Queue(Level):
     __slots__ = ("size_bytes", "away_bytes", "ordinary", "waiters", "levels", "leased", "delayed",
                  "settings", "dedup", "expiries", "sent", "sent_above", "done", "events",
                  "held_before", "leased_before", "groups", "has_tags", "free_ns", "subscribers",
-                 "by_id", "retrying", "released", "used_ms")
+                 "by_id", "retrying", "released", "used_ms", "losses")
 
     def __init__(self):
         self.ids = deque()
@@ -91,6 +92,7 @@ class Queue(Level):
         self.events: list[int] | None = None            # what happens seldom
         self.held_before = self.leased_before = 0       # messages, when counting began
         self.used_ms = 0                    # of the last dequeue, or end of a lease or wait
+        self.losses: Losses | None = None
 
     # --- what is there
 

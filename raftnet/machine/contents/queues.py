@@ -77,6 +77,7 @@ class Queues:
         queue = self.by_name.get(name) or self.gone.get(name)
         if queue is not None and (queue.done or queue.events) and not queue.subscribers:
             self.deleted.add(name)
+            queue.losses = None
 
     def adopt(self, name: bytes, queue: Queue) -> None:
         """Add a queue of another machine, under a name that is free."""

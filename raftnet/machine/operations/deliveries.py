@@ -16,6 +16,7 @@ from raftnet.machine.contents.eventcounts import (DELIVERY_LIMIT, DONE, EXPIRED,
                                                   add_events, count_events)
 from raftnet.machine.contents.groups import was_delivered
 from raftnet.machine.contents.leases import Lease
+from raftnet.machine.contents.losses import note_loss
 from raftnet.machine.contents.message import Message, Waiting, later
 from raftnet.machine.contents.queue import MESSAGE_OVERHEAD_BYTES, Queue
 from raftnet.machine.contents.senttimes import SPARE, Finder, forget
@@ -502,6 +503,8 @@ class Deliveries:
                                           is_inside=is_inside)
         if not dead or message.events and message.history[-1].reason == _TTL_EXPIRED:
             count_events(executor, queue, EXPIRED)
+            if not message.origin:      # a dead letter's time to live is its retention period
+                note_loss(queue, executor.now_ms)
         else:
             count_events(executor, queue, _TTL_EXPIRED)
             self.bury(name, dead, message, Event(

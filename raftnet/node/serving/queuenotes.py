@@ -1,23 +1,36 @@
 """Finds the queues that need attention, during the scan of all queues for a STATISTICS request.
 
-A note depends only on the queue's current state and the cluster time, so nothing is stored between
-scans and nothing is written to the log. The work per queue does not grow with its messages.
+A note depends only on the queue's current state, its record of losses and the cluster time, so
+nothing is stored between scans and nothing is written to the log. The work per queue does not grow
+with its messages.
 """
 
 from bisect import insort
 from typing import Any
 
+from raftnet.machine.contents.losses import (
+    CONSUMER_SEEN_MS,
+    Losses,
+    current_losses,
+    has_consumer,
+    is_served,
+)
 from raftnet.machine.contents.message import Message
 from raftnet.machine.contents.queue import Queue
 from raftnet.machine.contents.settings import DEAD_LETTER_ENDING
 from raftnet.machine.machine import Machine
 from raftnet.wire.celeryqueues import is_celery_internal
-from raftnet.wire.queuenotes import NoteKind, QueueNote
+from raftnet.wire.queuenotes import LossCause, NoteKind, QueueNote
 from raftnet.wire.statistics import NOT_KNOWN
 
 DEAD_LETTERS_NEW_MS = 24 * 3_600_000
-NO_CONSUMER_MS = 60_000
+NO_CONSUMER_MS = CONSUMER_SEEN_MS
 LONG_JOB_MS = 3_600_000
+LOSSES_MIN = 3              # fewer expiries are no series
+NO_PROGRESS_MS = 600_000    # messages may expire for this long while a consumer runs a job
+# A series has ended if its next expiry is overdue. The time allowed lies between these two.
+LOSSES_END_MS_MIN = 300_000
+LOSSES_END_MS_MAX = 25 * 3_600_000
 NAMED_MAX = 5               # queues of each kind in a reply
 _KEPT = 50                  # candidates of each kind; some may turn out to be dead-letter queues
 _EMPTY = Queue()            # never changed
@@ -51,6 +64,25 @@ def _newest_dead_letter(queue: Queue) -> Message | None:
     return message if message is not None and message.origin and message.history else None
 
 
+def _keeps_losing(queue: Queue, losses: Losses, now_ms: int) -> bool:
+    """Return whether a series of expiries is long enough for a note, and is likely to continue."""
+    if is_served(queue, now_ms) and not losses.was_served:      # somebody has just repaired it
+        return False
+    lasts_ms_min = NO_PROGRESS_MS if losses.was_served else NO_CONSUMER_MS
+    if losses.count < LOSSES_MIN or losses.last_ms - losses.first_ms < lasts_ms_min:
+        return False
+    overdue_ms = min(max(2 * losses.longest_gap_ms, LOSSES_END_MS_MIN), LOSSES_END_MS_MAX)
+    return now_ms - losses.last_ms <= overdue_ms
+
+
+def _loss_cause(queue: Queue, now_ms: int) -> LossCause:
+    if is_served(queue, now_ms):
+        return LossCause.NO_PROGRESS
+    if queue.settings is not None and queue.settings.paused:
+        return LossCause.PAUSED
+    return LossCause.NO_CONSUMER
+
+
 class _Worst:
     """The queues with one kind of note. The largest size is the worst, then the first name."""
 
@@ -81,6 +113,7 @@ class NoteFinder:
     def __init__(self, now_ms: int) -> None:
         self._now_ms = now_ms
         self._dead, self._idle, self._long, self._paused = _Worst(), _Worst(), _Worst(), _Worst()
+        self._losing = _Worst()
         self._configured_dead: set[bytes] = set()
 
     def check(self, name: bytes, queue: Queue, ready: int, machine: Machine) -> None:
@@ -95,12 +128,13 @@ class NoteFinder:
                                               0 if age_ms == NOT_KNOWN else age_ms))
         if queue.leased:
             self._check_leases(name, queue, machine)
+        if queue.losses is not None:
+            self._check_losses(name, queue)
         if not ready:
             return
         if not queue.ordinary and (letter := _newest_dead_letter(queue)) is not None:
             self._check_dead_letter(name, letter, ready, machine)
-        elif not (queue.leased or queue.waiters or is_paused
-                  or self._now_ms - queue.used_ms <= NO_CONSUMER_MS
+        elif not (has_consumer(queue, self._now_ms) or is_paused
                   or name.endswith(DEAD_LETTER_ENDING) or name in self._configured_dead
                   or is_celery_internal(name)):     # its owner has died, and its messages expire
             age_ms = oldest_ready_ms(queue, self._now_ms)
@@ -115,6 +149,15 @@ class NoteFinder:
             self._long.add(age_ms, QueueNote(name, b"", lease.consumer, NoteKind.LONG_JOB,
                                              len(queue.leased or ()), age_ms, lease.message.id))
 
+    def _check_losses(self, name: bytes, queue: Queue) -> None:
+        losses = current_losses(queue)
+        if losses is None or not _keeps_losing(queue, losses, self._now_ms):
+            return
+        if not is_celery_internal(name) and self._losing.count(name, losses.count):
+            self._losing.add(losses.count, QueueNote(
+                name, b"", b"", NoteKind.LOSING_MESSAGES, losses.count,
+                self._now_ms - losses.first_ms, reason=_loss_cause(queue, self._now_ms)))
+
     def _check_dead_letter(self, name: bytes, letter: Message, ready: int,
                            machine: Machine) -> None:
         # Each failed delivery from the dead-letter queue has added an event after the arrival.
@@ -128,6 +171,6 @@ class NoteFinder:
                                             ready, age_ms, letter.id, arrival.reason, is_direct))
 
     def notes(self) -> list[QueueNote]:
-        """Return the worst notes of each kind, after all queues were checked."""
-        return [*self._dead.notes(), *self._idle.notes(), *self._long.notes(),
-                *self._paused.notes()]
+        """Return the worst notes of each kind, the most important kind first."""
+        return [*self._losing.notes(), *self._dead.notes(), *self._idle.notes(),
+                *self._long.notes(), *self._paused.notes()]

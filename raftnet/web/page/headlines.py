@@ -1,7 +1,8 @@
 """The findings of a moment, in the order and colour in which the dashboard shows them.
 
 The first finding is the headline. Red is for an outage, or for data in danger. Any other problem is
-amber, and so are the notes about queues. Notes of one kind are joined, so they need little room.
+amber, and so are the notes about queues, except that a pause is no problem in itself. Notes of one
+kind are joined, so they need little room.
 The headline is not green while the state shows a fault that a supplied alert reports
 (tests/report/test_alerts.py).
 """
@@ -14,11 +15,12 @@ from raftnet.report.backlogs import CrowdedQueue, OldQueue
 from raftnet.report.clusterview import Finding
 from raftnet.report.findings import reachable_text
 from raftnet.report.jsonforms import Object
-from raftnet.report.kinds import FAILING, NOW, SOON, WARNINGS
+from raftnet.report.kinds import FAILING, KINDS, NOW, SOON, WARNINGS, WELL
 from raftnet.report.queuefindings import (
     NOTE_KINDS,
     counted,
     facts,
+    loss_advice,
     notes_of,
     shown_name,
 )
@@ -39,6 +41,8 @@ _UNCONFIRMED = ("apply_stands", "disk_stands", "voter_stuck", "change_stuck")
 _ABOUT_QUEUES = (*NOTE_KINDS, FAILING, "old_messages", "held_calls")
 # For each kind: the headline for one queue, the headline for several, and the queue's tab.
 _NOTES: dict[int, tuple[str, str, str]] = {
+    NoteKind.LOSING_MESSAGES: ("Queue {} is losing messages.",
+                               "Queue {} and {} are losing messages.", "ready"),
     NoteKind.NEW_DEAD_LETTERS: ("Queue {} has new dead letters.",
                                 "Queue {} and {} have new dead letters.", "dead"),
     NoteKind.NO_CONSUMER: ("Queue {} has no consumer.",
@@ -73,8 +77,8 @@ def finding_objects(report: ClusterReport) -> list[Object]:
         well["steps"] = [(f"{view.leader.address} is the leader" + (
             f". {reachable_text(view)}." if len(view.voters) > 1 else " and the only voter."),
                           None)]
-    if not notes:
-        return [well, *others]
+    if all(note["level"] == WELL for note in notes):
+        return [well, *notes, *others]
     return [*notes, *others, well | {"headline": "The cluster itself is healthy.", "steps": []}]
 
 
@@ -134,11 +138,14 @@ def _note_object(notes: list[QueueNote]) -> Object:
     there are several, `queues` names them, and `more` counts the others."""
     first = notes[0]
     one, several, _ = _NOTES[first.kind]
-    found = {"kind": NoteKind(first.kind).name.lower(), "level": SOON, "link": _link(first)}
+    kind = NoteKind(first.kind).name.lower()
+    found = {"kind": kind, "level": KINDS[kind].level, "link": _link(first)}
     if len(notes) == 1:
         text = facts(first)
-        return found | {"headline": one.format(_name(first)),
-                        "steps": [(f"{text[:1].upper()}{text[1:]}.", None)]}
+        steps = [(f"{text[:1].upper()}{text[1:]}.", None)]
+        if first.kind == NoteKind.LOSING_MESSAGES:
+            steps.append((f"{loss_advice(first)}.", None))
+        return found | {"headline": one.format(_name(first)), "steps": steps}
     return found | {
         "headline": several.format(_name(first), counted(first.queues - 1, "other")), "steps": [],
         "queues": [{"name": _name(note), "link": _link(note), "fact": _short_fact(note)}
@@ -153,6 +160,8 @@ def _name(note: QueueNote) -> str:
 def _short_fact(note: QueueNote) -> str:
     if note.kind == NoteKind.LONG_JOB:
         return duration(note.age_ms)
+    if note.kind == NoteKind.LOSING_MESSAGES:
+        return f"{note.messages:,} expired"
     return f"{note.messages:,} {'dead' if note.kind == NoteKind.NEW_DEAD_LETTERS else 'ready'}"
 
 

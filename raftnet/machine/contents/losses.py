@@ -1,0 +1,53 @@
+"""Losses: the messages that a queue has dropped on expiry since it last had one acknowledged.
+
+Like the event counts (eventcounts.py), this is the node's own record, and no part of the
+replicated state. node/serving/queuenotes.py decides whether the losses need attention.
+"""
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from raftnet.machine.contents.queue import Queue
+
+CONSUMER_SEEN_MS = 60_000       # a queue has a consumer for this long after the last sign of one
+
+
+@dataclass(slots=True)
+class Losses:
+    """An unbroken series of expiries. Times are cluster time."""
+
+    done: int                   # Queue.done during the series; any other value has ended it
+    first_ms: int
+    last_ms: int
+    count: int = 0
+    longest_gap_ms: int = 0     # between two expiries
+    was_served: bool = False    # at the last expiry
+
+
+def has_consumer(queue: "Queue", now_ms: int) -> bool:
+    """Return whether a consumer holds a message, waits for one, or has just asked for one."""
+    return bool(queue.leased or queue.waiters) or now_ms - queue.used_ms <= CONSUMER_SEEN_MS
+
+
+def is_served(queue: "Queue", now_ms: int) -> bool:
+    """Return whether a queue has a consumer, and is not paused."""
+    if queue.settings is not None and queue.settings.paused:
+        return False
+    return has_consumer(queue, now_ms)
+
+
+def current_losses(queue: "Queue") -> Losses | None:
+    """Return the queue's losses, unless it has had a message acknowledged since."""
+    if queue.losses is not None and queue.losses.done == queue.done:
+        return queue.losses
+    return None
+
+
+def note_loss(queue: "Queue", now_ms: int) -> None:
+    """Record that a message has expired and was dropped."""
+    losses = queue.losses = current_losses(queue) or Losses(queue.done, now_ms, now_ms)
+    losses.count += 1
+    losses.longest_gap_ms = max(losses.longest_gap_ms, now_ms - losses.last_ms)
+    losses.last_ms = now_ms
+    losses.was_served = is_served(queue, now_ms)
