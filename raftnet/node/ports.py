@@ -95,6 +95,7 @@ class ServerNumbers(NamedTuple):
     syncs: Durations                # of the disk, from the order until all of it was durable
     security: dict[str, int] | None = None                  # these two: only with a secret
     outdated_callers: Callable[[], Table] | None = None
+    disk_size_bytes: int | None = None
 
 
 AskServer = Callable[[], ServerNumbers]

@@ -17,10 +17,12 @@ from raftnet.raft.membership import QUORUM_RULE_NAMES, QuorumRule, quorum
 from raftnet.report.clusterview import Finding, ClusterView
 from raftnet.report.securing import with_secret
 from raftnet.report.damagefindings import nodes_with
+from raftnet.report.diskfindings import nodes_low_on_disk
 from raftnet.report.statusview import duration
 from raftnet.wire.requests import UNKNOWN_AGE, MemberStatus, NodeStatus
-from raftnet.wire.text.limits import (SHORT_DISK, SHORT_DISK_ADVICE, SHORT_DISK_COLUMNS, is_shared,
-                                      limit_advice, limit_text, near_limits, short_disk_text)
+from raftnet.wire.text.limits import (DISK, SHORT_DISK, SHORT_DISK_ADVICE, SHORT_DISK_COLUMNS,
+                                      is_shared, limit_advice, limit_text, near_limits,
+                                      short_disk_text)
 
 WARN_PERCENT = MemoryConfig().warn_percent
 BEHIND_ENTRIES = 1_000      # a node that moves and is no further behind is not worth a line
@@ -218,6 +220,8 @@ def limits(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
             where = "" if is_shared(limit.name) else f"{address}: "
             advice = limit_advice(limit)
             is_wrong = limit.used >= limit.maximum and (earlier is None or limit.name in earlier)
+            if limit.name == DISK and not is_wrong and status.address in nodes_low_on_disk(now):
+                continue        # diskfindings.py reports it
             yield Finding("limit_reached" if is_wrong else "limit_near",
                           where + limit_text(limit), advice[:1].upper() + advice[1:], is_wrong,
                           address, limit=limit.name)

@@ -46,7 +46,7 @@ KINDS = {
     "disk_full": Kind(SOON, "The disk of {} is full."),
     "disk_nearly_full": Kind(
         NOW, "The disk of {} is nearly full: new messages and keys are refused."),
-    "disk_short": Kind(SOON, "{} is low on disk space."),
+    "disk_short": Kind(SOON, "{} is low on disk space.", True),
     "memory_full": Kind(NOW, "Memory is full: new messages and keys are refused."),
     "memory_short": Kind(SOON, "{} is low on memory."),
     "largest_queues": Kind(SOON, "These queues are the largest.", True),

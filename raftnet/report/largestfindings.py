@@ -10,7 +10,7 @@ import math
 from collections.abc import Iterator
 
 from raftnet.input.shellwords import queue_option, shell_word
-from raftnet.report import findings
+from raftnet.report import diskfindings, findings
 from raftnet.report.clusterview import ClusterView, Finding
 from raftnet.report.queuefindings import counted, shown_name
 from raftnet.wire.largest import (
@@ -26,7 +26,7 @@ from raftnet.wire.largest import (
 )
 from raftnet.wire.statistics import QUEUES, Statistics
 from raftnet.wire.text.describevalues import readable_size
-from raftnet.wire.text.limits import DISK, near_limits
+from raftnet.wire.text.limits import near_limits
 
 # A finding needs this share of all estimates, and this share of the memory in use.
 _SHARE_OF_DATA, _SHARE_OF_USED = 0.1, 0.01
@@ -67,12 +67,13 @@ def largest_queues(now: ClusterView, before: ClusterView | None) -> Iterator[Fin
         if (messages := messages + keys[PENDING_KEYS]) >= enough:
             found.append((messages, _by_size(told, "memory_bytes", "memory")))
         least, near = min(least, enough), near | ({"dedup_ids_max"} if ids >= enough else set())
-    if DISK in near or any(findings.short_disk(now, before)) or any(
-            findings.full_disks(now, before)):
+    helpful_bytes = diskfindings.helpful_bytes(now)
+    if helpful_bytes is not None:
         messages = (told.all_queues.get("held_bytes") or 0) + _message_bytes(told)
-        least = min(least, enough := _SHARE_OF_DATA * (messages + all_keys))
+        enough = max(_SHARE_OF_DATA * (messages + all_keys), helpful_bytes)
+        least = min(least, enough)
         if messages >= enough:
-            found.append((messages, _by_size(told, "disk_bytes", "disk space")))
+            found.append((messages, _by_size(told, "disk_bytes", "disk space", helpful_bytes)))
     found += [(keys[table], _of_keys(told, table)) for table in _KEYS if keys[table] > least]
     for _, some in sorted(found, key=lambda each: -each[0]):
         yield from some
@@ -106,15 +107,15 @@ def _of_keys(told: Statistics, table: str) -> Iterator[Finding]:
                   f"prefixes: {named}", advice.replace("{}", word), wrong=False)
 
 
-def _by_size(told: Statistics, column: str, resource: str) -> Iterator[Finding]:
+def _by_size(told: Statistics, column: str, resource: str, least: float = 0) -> Iterator[Finding]:
     rows = told.rows(LARGEST)
-    ranked = sorted(_ranked(told, LARGEST, column), key=lambda each: (      # a purge frees no ids
+    ranked = sorted(_ranked(told, LARGEST, column, least), key=lambda each: (  # purging keeps ids
         DEDUP_ID_BYTES * (rows[each[1]].get("dedup_ids") or 0) * (resource == "memory") - each[0]))
     if ranked:
         text = f"the queues that use the most {resource}: " + ", ".join(
             f"{shown_name(name)} (about {readable_size(size)}, "
             f"{counted(rows[name].get('messages') or 0, 'message')})" for size, name in ranked)
-    elif ranked := _ranked(told, QUEUES, "held_bytes"):
+    elif ranked := _ranked(told, QUEUES, "held_bytes", least):
         text = "the queues with the most bytes of messages: " + ", ".join(
             f"{shown_name(name)} ({readable_size(size)})" for size, name in ranked)
     else:
@@ -125,10 +126,10 @@ def _by_size(told: Statistics, column: str, resource: str) -> Iterator[Finding]:
                   f"it with `describe {_option(ranked[0][1])}`", wrong=False)
 
 
-def _ranked(told: Statistics, table: str, column: str) -> list[tuple[int, bytes]]:
-    """Return the highest values above 0 in the column, each with its queue."""
+def _ranked(told: Statistics, table: str, column: str, least: float = 0) -> list[tuple[int, bytes]]:
+    """Return the highest values above `least` in the column, each with its queue."""
     return sorted([(value, name) for name, row in told.rows(table).items()
-                   if (value := row.get(column))], reverse=True)[:LARGEST_NAMED]
+                   if (value := row.get(column) or 0) > least], reverse=True)[:LARGEST_NAMED]
 
 
 def _option(name: bytes) -> str:

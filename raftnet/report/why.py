@@ -6,8 +6,9 @@ behind) is wrong after one look, and with a second look only if nothing has move
 not `wrong` is worth knowing while nothing stands still. Here are the rules about what stops a
 cluster as a whole; those about single nodes: findings.py; about secrets: securing.py; about
 schedules: schedulefindings.py; about queues: queuefindings.py, backlogfindings.py and
-largestfindings.py; about shards: shardfindings.py; about clocks: clockfindings.py; about slow
-disks: syncfindings.py. What a look shows: clusterview.py. The kinds of findings: kinds.py.
+largestfindings.py; about shards: shardfindings.py; about clocks: clockfindings.py; about disks:
+diskfindings.py and syncfindings.py. What a look shows: clusterview.py. The kinds of findings:
+kinds.py.
 """
 
 import math
@@ -24,6 +25,7 @@ from raftnet.report import clockfindings, findings, securing, shardfindings, sto
 from raftnet.report.backlogfindings import held_calls, old_messages
 from raftnet.report.clusterview import Finding, Look, ClusterView
 from raftnet.report.damagefindings import damaged_files, damaged_pages
+from raftnet.report.diskfindings import low_disks
 from raftnet.report.findings import replaced_by_restore
 from raftnet.report.kinds import LEADING
 from raftnet.report.largestfindings import key_count, largest_queues
@@ -391,5 +393,6 @@ def _strangers(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
 _RULES = (failing_jobs, old_messages, held_calls, slow_syncs, queue_notes,      # LEADING comes first
           _several_clusters, _digests, _same_identity, securing.refusals,
           _founding, _no_quorum, _no_leader, shardfindings.own_state, _strangers, damaged_pages,
-          damaged_files, *findings.RULES, largest_queues, stuck_schedules, securing.rounds,
-          clockfindings.differing_clocks, clockfindings.expiring_tokens, skipped_ticks)
+          damaged_files, *findings.RULES, low_disks, largest_queues, stuck_schedules,
+          securing.rounds, clockfindings.differing_clocks, clockfindings.expiring_tokens,
+          skipped_ticks)

@@ -18,6 +18,7 @@ from raftnet.errors import (
     ErrorCode, FilesLostError, FrameError, MalformedError, RaftnetError, StorageError)
 from raftnet.node.logs.actionlog import ERROR, WARNING, ActionLog
 from raftnet.node.logs.progresslog import heartbeat_text
+from raftnet.node.ports import ServerNumbers
 from raftnet.node.replica import Replica
 from raftnet.node.snapshots.rebuild import SnapshotOrder
 from raftnet.node.state import Start
@@ -89,9 +90,7 @@ class Server:
                                ServerLinks(self, self._peers),
                                ServerDisk(self._worker, self._snapshots), time.monotonic,
                                memory.in_use if memory is not None else None, self._background,
-                               lambda: self._listener.numbers(self._worker.free_bytes,
-                                                              self._worker.syncs),
-                               SystemCalendar(), self._pages)
+                               self._numbers, SystemCalendar(), self._pages)
         self.replica.state.disk_id = disk_id(store.disk.directory)
         self._loop.before_callbacks = self._elapse
         actions.state = self.replica.state.in_words
@@ -268,6 +267,10 @@ class Server:
         if self._dirty:
             self.flush()
         return True
+
+    def _numbers(self) -> ServerNumbers:
+        numbers = self._listener.numbers(self._worker.free_bytes, self._worker.syncs)
+        return numbers._replace(disk_size_bytes=self._worker.size_bytes)
 
     def _tick(self, now_ms: int) -> int:
         """Deadlines that are no replica's; when the next one is."""

@@ -75,14 +75,15 @@ class FileCheck:
         self.check()
         spot_check(self._store)
 
-    def free_bytes(self) -> int | None:
-        """Return the disk space available to this node, or None if it is unknown."""
+    def free_and_total_bytes(self) -> tuple[int, int] | tuple[None, None]:
+        """Return the disk space available to this node, and the disk's size, if known."""
         try:
             found = os.statvfs(self._directory)
         except OSError:
-            return None
-        # ramfs and some FUSE file systems report no size
-        return found.f_bavail * found.f_frsize if found.f_blocks else None
+            return None, None
+        if not found.f_blocks:      # ramfs and some FUSE file systems report no size
+            return None, None
+        return found.f_bavail * found.f_frsize, found.f_blocks * found.f_frsize
 
     def explain(self, error: StorageError) -> StorageError:
         """Return FilesLostError if the whole directory is gone, and otherwise `error`. Any thread

@@ -70,6 +70,7 @@ class DiskWorker:
         self._usual_s = 0.0             # that a job takes
         self.syncs = Durations(1_000_000)       # how long the jobs took that were done together
         self.free_bytes: int | None = None      # of the disk, as `look` found; None: not known
+        self.size_bytes: int | None = None
         self._beside_until_s = math.inf     # until then the loop does nothing itself
         # The loop: who holds `_baton` runs it, and gives it up while it does jobs itself.
         self._loop: Callable[[], bool] | None = None
@@ -261,7 +262,7 @@ class DiskWorker:
             if self._presence is not None and (last or looks):
                 self._looking = False       # first: who asks from now on is heard
                 self._presence.check_contents()
-                self.free_bytes = self._presence.free_bytes()
+                self.free_bytes, self.size_bytes = self._presence.free_and_total_bytes()
                 self._raise_floor()
             if not waiting:
                 self._settle()

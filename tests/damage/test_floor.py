@@ -44,7 +44,8 @@ class FloorTest(unittest.TestCase):
         real = worker.DiskWorker._raise_floor
         self.enterContext(mock.patch.object(worker.DiskWorker, "_raise_floor",
                                             lambda self: (real(self), looked.release())))
-        disk_worker = worker.DiskWorker(self.store, lambda: None, mock.Mock())
+        presence = mock.Mock(free_and_total_bytes=lambda: (None, None))
+        disk_worker = worker.DiskWorker(self.store, lambda: None, presence)
         self.addCleanup(disk_worker.stop, LIMIT_S)
         counts = []
         for now_s, new_entries in ((5.0, []), (5.9, entries(10, 10, 3)), (6.0, []), (7.0, [])):

@@ -77,10 +77,11 @@ class PresenceCase(unittest.TestCase):
 
 class FreeSpaceTest(PresenceCase):
     def test_a_file_system_without_blocks_has_unknown_space(self):
-        for blocks, available, expected in ((0, 0, None), (100, 0, 0), (100, 3, 12_288)):
+        for blocks, available, expected in ((0, 0, (None, None)), (100, 0, (0, 409_600)),
+                                            (100, 3, (12_288, 409_600))):
             found = os.statvfs_result((4096, 4096, blocks, available, available, 0, 0, 0, 0, 255))
             with mock.patch.object(os, "statvfs", return_value=found):
-                self.assertEqual(self.presence.free_bytes(), expected)
+                self.assertEqual(self.presence.free_and_total_bytes(), expected)
 
 
 class LostTest(PresenceCase):

@@ -110,6 +110,8 @@ class Figures:
             numbers |= server.security or {}
             if server.disk_free_bytes is not None:
                 numbers["disk_free_bytes"] = server.disk_free_bytes
+            if server.disk_size_bytes is not None:
+                numbers["disk_size_bytes"] = server.disk_size_bytes
         refusals = state.refusals + gateway.refusals
         return numbers | {f"refused_{ErrorCode(code).name.lower()}": count
                           for code, count in sorted(refusals.items())}

@@ -96,8 +96,11 @@ def limit_text(limit: Limit) -> str:
     used, maximum = f"{limit.used:,}", f"{limit.maximum:,}"
     if words.things.startswith("MB"):
         used, maximum = f"{limit.used / _MB:,.1f}", f"{limit.maximum / _MB:,.1f}"
+    amount = f"{used} of {maximum} {words.things} are used"
+    if limit.name == DISK:      # its maximum is not the size of the disk, which others also use
+        amount = f"{(limit.maximum - limit.used) / _MB:,.1f} {words.things} are free"
     at_limit = "now" if limit.used >= limit.maximum else "at the limit,"
-    return f"{used} of {maximum} {words.things} are used ({limit.name}); {at_limit} {words.refused}"
+    return f"{amount} ({limit.name}); {at_limit} {words.refused}"
 
 
 def short_disk_text(address: str, free: int, needed: int, nodes: int) -> str:

@@ -166,7 +166,8 @@ class NumbersTest(StatisticsCase):
     def test_the_names_are_those_of_the_manual(self):
         syncs = Durations(1_000_000)
         for node in self.nodes.alive():
-            node.replica.figures._ask_server = lambda: ServerNumbers(1, 2, 3, 4, 5, 6, syncs)
+            node.replica.figures._ask_server = lambda: ServerNumbers(1, 2, 3, 4, 5, 6, syncs,
+                                                                     disk_size_bytes=7)
         self.nodes.answer_to(self.leader, Kind.REQUEST, b"short")
         self.leader.replica.state.machine.shards.set_map(1, TWO_SHARDS)
         told = self.ask(Page(1))
@@ -237,7 +238,7 @@ class LimitsTest(StatisticsCase):
         self.assertNotIn("disk", self.leader.state.limits_note)
         free = 1_000_000
         self.leader.replica.figures.look()
-        self.assertIn("of disk space are used (disk)", self.leader.state.limits_note)
+        self.assertIn("1.0 MB of disk space are free (disk)", self.leader.state.limits_note)
 
 
 class QueuesTest(StatisticsCase):
