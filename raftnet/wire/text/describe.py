@@ -22,7 +22,7 @@ from raftnet.wire.text import jobs as job_texts, messages as message_texts, shar
 from raftnet.wire.text import describeresults as results
 from raftnet.wire.text.describevalues import (MESSAGES_SHOWN, describe_bytes, describe_list,
                                               describe_name, describe_rights, describe_settings,
-                                              describe_tags, describe_time)
+                                              describe_tags, describe_time, describe_value)
 from raftnet.wire.text.throttle import describe_throttle
 from raftnet.wire.transactions import U64_MAX, KeyCondition, QueueCondition, TransactCondition
 
@@ -238,7 +238,7 @@ def _if(condition: Condition) -> str:
 
 def _kv_put(command: bytes, readable: bool = False) -> str:
     key, ttl_ms, condition, value = kvcommands.decode_kv_put(command)
-    return (f"{describe_name(key)} {describe_bytes(value)}"
+    return (f"{describe_name(key)} {describe_value(value, readable)}"
             + (f" ttl {describe_time(ttl_ms, readable)}" if ttl_ms else "") + _if(condition))
 
 

@@ -18,6 +18,7 @@ from raftnet.web.page.sentences import finding_object
 from raftnet.wire.queuecommands import Setting
 from raftnet.wire.queueresults import Bound, Description, DescriptionWith
 from tests.support import forks
+from tests.history.records import append, record
 from tests.web.page.whole import Whole
 
 setUpModule = forks.instead_of_starts
@@ -250,6 +251,13 @@ class QuestionsTest(unittest.TestCase):
         self.assertIn("only the first 200 bytes of each message", found["searched"])
         self.assertEqual(len(found["entries"]), 11)
         self.assertIsNone(found["before"])
+
+    def test_the_log_shows_a_write_of_the_history_in_short(self):
+        append(self.whole.client, [record(1), record(2)], queue="recorded")
+        entries = self.get("page/log?find=recorded/raftnet.history")["entries"]
+        text = "\n".join(line for entry in entries for line in entry["lines"])
+        self.assertRegex(text, r"raftnet.history/f+ \(\d+ bytes of binary data\) ttl 7d")
+        self.assertNotIn("\\", text)
 
     def test_wrong_questions(self):
         for path in ("page/queues?limit=x", "page/queues?order=colour", "page/queues?after=x",
