@@ -86,7 +86,7 @@ class QueuesTest(unittest.TestCase):
         with ThreadPoolExecutor() as pool:
             pool.submit(self.client.queue("quiet").dequeue, 60)
             try:
-                self.shows(self.cell("quiet", ".waiting"), "^1 idle$")
+                self.shows(self.cell("quiet", ".waiting"), "^idle$")
             finally:
                 self.client.queue("quiet").enqueue("stop")
         self.shows(self.cell("forgotten", ".pool-none"), "^none$")
@@ -191,13 +191,16 @@ class QueuesTest(unittest.TestCase):
 
     def test_the_line_in_the_table(self):
         self.client.queue("plotted").enqueue("x")
-        spark = self.cell("plotted", ".spark")
+        spark = self.cell("plotted", ".line .spark")
         self.point_at(spark, 0.5)
         self.page.wait(f"{spark}.dataset.readout")
         text = self.page.run(f"getComputedStyle({spark}, '::after').content")
         minute, second, ready = map(int, re.search(r":(\d\d):(\d\d) ready (\d+)",
                                                    text.replace(",", "")).groups())
         self.assertEqual(ready, 60 * minute + second)
+        throughput = self.cell("plotted", ".out_line .spark")
+        self.point_at(throughput, 0.5)
+        self.assertRegex(self.page.wait(f"{throughput}.dataset.readout"), r":\d\d 4/s$")
 
 
 if __name__ == "__main__":

@@ -30,6 +30,8 @@ class ShardsTest(unittest.TestCase):
         for number, shown, hidden in ((2, "second", "first"), (1, "first", "second")):
             page.click(f'.shards a[href^="?shard={number}"]')
             page.sees(f"raftnet shard {number}")
+            page.sees(f"Messages in shard {number} only")
+            page.wait("document.querySelector('.total-ready dd').innerText === '1'")
             page.sees(f"on the {shown}")
             self.assertNotIn(f"on the {hidden}", page.run("document.body.innerText"))
         self.assertEqual(page.errors, [])

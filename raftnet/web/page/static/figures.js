@@ -1,7 +1,7 @@
 // The figures at the top of a queue's view, and their parts that the table of queues shares.
 
 import {h} from "./dom.js";
-import {duration, figure, moment, number, rate} from "./text.js";
+import {duration, figure, moment, rate} from "./text.js";
 
 const POOLS = {
   idle: "Consumers are waiting for a message",
@@ -10,14 +10,13 @@ const POOLS = {
   none: "Messages are ready, but no consumer is taking them",
 };
 
-// The state of a queue's consumers.
-export function consumers({pool, waiting}) {
+// The state of a queue's consumers. The Workers view counts them: a pool may wait several times.
+export function consumers({pool}) {
   if (!pool) return figure(0, "–");
-  const text = pool === "idle" ? `${number(waiting)} idle` : pool;
   const props = {class: `pool-${pool}`, title: POOLS[pool]};
   return pool === "idle" || pool === "busy"
-    ? h("a", {...props, href: "#/workers"}, text)
-    : h("span", props, text);
+    ? h("a", {...props, href: "#/workers"}, pool)
+    : h("span", props, pool);
 }
 
 // The age of the oldest ready message.

@@ -1,7 +1,7 @@
 // The tiles of the nodes in the Overview, and the role names and colours that other views share.
 
 import {h} from "./dom.js";
-import {count, duration, number, moment as time} from "./text.js";
+import {count, duration, size, moment as time} from "./text.js";
 
 const LAG_MIN = 100; // entries; a smaller lag is normal while entries are in flight
 const ROLES = {
@@ -44,11 +44,27 @@ function anomalies(node, {term}) {
   if (node.dead) return node.since ? [`unreachable since ${time(node.since)}`] : [];
   return [
     node.term !== term && `term ${node.term}`,
-    node.lag >= LAG_MIN && !node.leads && `${number(node.lag)} entries behind`,
     node.rtt_ms >= 5 && `RTT ${duration(node.rtt_ms / 1000)}`,
     node.disk_full && "disk full",
     node.note,
   ].filter(Boolean);
+}
+
+function memoryUse({memory, memory_limit: limit}) {
+  return limit ? `${size(memory)} of ${size(limit)}` : "–";
+}
+
+function vitals(node) {
+  const vital = (title, text, isHigh) =>
+    h("div", {}, h("dt", {}, title), h("dd", {class: isHigh ? "high" : null}, text));
+  const lag = node.lag === null ? "–" : count(node.lag, "entry", "entries");
+  return h(
+    "dl",
+    {class: "vitals"},
+    vital("lag", lag, node.lag >= LAG_MIN),
+    vital("memory", memoryUse(node)),
+    vital("free disk", size(node.disk_free)),
+  );
 }
 
 function tileClasses(node, moment) {
@@ -70,6 +86,7 @@ const tile = (node, moment) =>
         " ",
         h("span", {class: "role"}, node.leads ? `leader, term ${node.term}` : role(node)),
       ),
+      !node.dead && vitals(node),
       h(
         "span",
         {class: "facts"},

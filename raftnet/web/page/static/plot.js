@@ -45,13 +45,13 @@ function pointedIndex(event, last) {
   return clamp(((event.clientX - box.left) / box.width) * last, last);
 }
 
-// A small chart of a queue's ready messages, for a row of a table.
-export function spark(values, {start, step}) {
+// A small chart for a row of a table. `describe` returns the text for the value under the pointer.
+export function spark(values, {start, step}, describe) {
   const maximum = Math.max(...values);
   if (!(maximum > 0) || values.filter(isKnown).length < SPARK_POINTS_MIN) return null;
   const onpointermove = event => {
     const at = pointedIndex(event, values.length - 1);
-    event.currentTarget.dataset.readout = `${clock(start + at * step)} ready ${number(values[at])}`;
+    event.currentTarget.dataset.readout = `${clock(start + at * step)} ${describe(values[at])}`;
   };
   return h(
     "span",

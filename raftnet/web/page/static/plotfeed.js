@@ -3,6 +3,7 @@
 import {feed} from "./ask.js";
 import {h} from "./dom.js";
 
+const RELOAD_S = 3; // the points of a chart are at least 10 s apart
 const RANGES = [
   {title: "15 minutes", seconds: 900},
   {title: "3 hours", seconds: 10800},
@@ -14,6 +15,7 @@ export class PlotFeed {
   #redraw;
   #range = RANGES[0];
   #feed;
+  #reloadTime; // by the web process's clock
 
   constructor(route, redraw) {
     this.#route = route;
@@ -26,8 +28,11 @@ export class PlotFeed {
     return this.#feed.data;
   }
 
-  look(moment) {
-    this.#feed.look(moment);
+  look({time}) {
+    this.#reloadTime ??= time;
+    if (Math.abs(time - this.#reloadTime) < RELOAD_S) return;
+    this.#reloadTime = time;
+    this.#feed.again();
   }
 
   end() {

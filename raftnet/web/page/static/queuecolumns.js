@@ -18,7 +18,7 @@ function totalAndRate(total, perSecond) {
 
 // field       the queue's field, the server's sort order, and the class of the cells
 // title       the heading
-// hint        the tooltip of a sortable heading
+// hint        the tooltip of the heading
 // show        returns the content of a cell, given the queue and the whole response
 // hasValue    returns whether a cell has a value; by default, whether the field is not zero
 // isNeeded    returns whether a response needs the column; by default, it is always shown
@@ -59,7 +59,7 @@ export const COLUMNS = [
   {
     field: "waiting",
     title: "Consumers",
-    hint: "Sorts by the number of idle consumers",
+    hint: "Sorts by the number of requests that wait for a message",
     show: consumers,
     hasValue: queue => queue.pool,
   },
@@ -90,8 +90,17 @@ export const COLUMNS = [
   },
   {
     field: "line",
-    title: "Last 15 min",
-    show: (queue, data) => spark(queue.line, data.lines),
+    title: "Backlog",
+    hint: "Ready messages in the last 15 minutes",
+    show: (queue, data) => spark(queue.line, data.lines, ready => `ready ${number(ready)}`),
+    isUnsorted: true,
+    isChart: true,
+  },
+  {
+    field: "out_line",
+    title: "Throughput",
+    hint: "Messages acknowledged or dequeued per second in the last 15 minutes",
+    show: (queue, data) => spark(queue.out_line, data.lines, out => `${rate(out)}/s`),
     isUnsorted: true,
     isChart: true,
   },

@@ -192,7 +192,7 @@ export class QueueTable {
   }
 
   #drawHead({field, title, hint, isUnsorted}) {
-    if (isUnsorted) return h("th", {class: field, scope: "col"}, title);
+    if (isUnsorted) return h("th", {class: field, scope: "col", title: hint}, title);
     return h(
       "th",
       {scope: "col", class: field, "aria-sort": this.#query.order === field ? "descending" : null},

@@ -10,11 +10,11 @@ export const number = value =>
 export const count = (value, one, many = `${one}s`) =>
   `${number(value)} ${value === 1 ? one : many}`;
 
+// A slow rate gets decimals, and is shown as 0 only if it is 0.
 export function rate(value) {
   if (value === null || value === undefined) return "–";
-  return value && value < 10
-    ? String(Math.max(0.1, Math.round(value * 10) / 10))
-    : number(Math.round(value));
+  if (value === 0 || value >= 10) return number(Math.round(value));
+  return String(Number(Math.max(0.01, value).toFixed(value < 1 ? 2 : 1)));
 }
 
 export const clock = seconds => new Date(seconds * 1000).toLocaleTimeString("en-GB");
