@@ -17,8 +17,8 @@ from raftnet.web.page.jobs import jobs_object
 from raftnet.web.page.sentences import finding_object
 from raftnet.wire.queuecommands import Setting
 from raftnet.wire.queueresults import Bound, Description, DescriptionWith
-from tests.support import forks
 from tests.history.records import append, record
+from tests.support import forks
 from tests.web.page.whole import Whole
 
 setUpModule = forks.instead_of_starts
