@@ -230,6 +230,7 @@ class TabsTest(unittest.TestCase):
         page.type("#search", "needle")
         self.shows(ROWS, [needle])
         page.sees("Searched at ")
+        page.sees("The history of finished jobs is off")        # that search begins later
         queue.enqueue("hay")
         page.sees("Ready 120,002")
         searches = [each for each in page.requests if "find=needle" in each]
