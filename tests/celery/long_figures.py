@@ -299,6 +299,7 @@ class Views(FiguresCase, BrowserShopCase):
         self.page = page = self.enterContext(Browser()).open(self.whole.url)
         self.shows(".sentence.soon", "^Task charge in queue celery is failing")
         self.shows("main", r"Acknowledged[^]*celery[^]*see Tasks[^]*Celery also acknowledges")
+        self.shows(".flow", "Celery's failed tasks count as finished")
         self.assertNotRegex(page.text, r"\b[Dd]one\b")
         self.check_layout("celery-overview")
 

@@ -36,8 +36,10 @@ function chart(data) {
   return plots(data, [{title: "Per second", format: rate, lines}]);
 }
 
-function periodTotals({totals}, hasCelery) {
-  const sums = LINES.map(({field, name}) => `${number(totals[field])} ${name}`);
+function periodTotals(data, hasCelery) {
+  const isUnknown = data.ready.every(value => value === null);
+  if (isUnknown) return null;
+  const sums = LINES.map(({field, name}) => `${number(data.totals[field])} ${name}`);
   const celery = [
     " Celery's failed tasks count as finished here: see ",
     h("a", {href: "#/tasks"}, "Tasks"),
