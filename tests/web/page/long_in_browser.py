@@ -215,6 +215,23 @@ class PageTest(unittest.TestCase):
         page.wait("document.querySelector('textarea.value').readOnly")
         page.wait("document.querySelector('textarea.value').value === 'red'")
 
+    def test_a_key_that_was_saved_and_deleted_can_be_created_empty(self):
+        client, page = self.whole.client, self.page
+        client.kv_put("motto", "old")
+        self.go("keys//motto")
+        page.wait("document.querySelector('textarea.value')?.value === 'old'")
+        page.type("textarea.value", "new")
+        page.click("text=Save")
+        page.sees("Saved: version")
+        deleted = client.kv_get("motto").version
+        client.kv_delete("motto")
+        page.wait("document.querySelector('textarea.value').value === ''")
+        page.click("text=Save")
+        page.wait("[...document.querySelectorAll('.notice')].some(each => "
+                  f"Number(each.innerText.match(/^Saved: version (\\d+)/)?.[1]) > {deleted})")
+        self.assertEqual(client.kv_get("motto").text, "")
+        page.errors = [error for error in page.errors if "status of 404" not in error]
+
     def test_looking_changes_nothing(self):
         client = self.whole.client
         client.queue("looked.at").enqueue_many(["x", "y"])

@@ -87,7 +87,8 @@ export class KeyEditor {
   async #save(event) {
     event.preventDefault();
     const text = this.#text;
-    const isSaved = await this.#stored.save(text, this.#baseVersion);
+    const version = this.#draft === null ? this.#stored.value.version : this.#baseVersion;
+    const isSaved = await this.#stored.save(text, version);
     if (isSaved) {
       this.#baseVersion = this.#stored.value.version;
       this.#dropDraftIfEqual(text); // the user may have typed more meanwhile
