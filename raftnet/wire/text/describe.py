@@ -20,9 +20,9 @@ from raftnet.wire.kvcommands import Condition, ConditionKind
 from raftnet.wire.operations import LISTS, Operation
 from raftnet.wire.text import jobs as job_texts, messages as message_texts, shards as shard_texts
 from raftnet.wire.text import describeresults as results
-from raftnet.wire.text.describevalues import (MESSAGES_SHOWN, describe_bytes, describe_list,
-                                              describe_name, describe_rights, describe_settings,
-                                              describe_tags, describe_time, describe_value)
+from raftnet.wire.text.describevalues import (MESSAGE_BYTES_SHOWN, MESSAGES_SHOWN, describe_bytes,
+                                              describe_list, describe_name, describe_rights,
+                                              describe_settings, describe_tags, describe_time)
 from raftnet.wire.text.throttle import describe_throttle
 from raftnet.wire.transactions import U64_MAX, KeyCondition, QueueCondition, TransactCondition
 
@@ -236,9 +236,16 @@ def _if(condition: Condition) -> str:
     return f" if {_condition(condition)}" if condition.kind else ""
 
 
+def _value(data: bytes, readable: bool) -> str:
+    """Return a key's value in quotes. If `readable`, binary data is described only by its size."""
+    if readable and b"\0" in data[:MESSAGE_BYTES_SHOWN]:
+        return f"({len(data):,} bytes of binary data)"
+    return describe_bytes(data)
+
+
 def _kv_put(command: bytes, readable: bool = False) -> str:
     key, ttl_ms, condition, value = kvcommands.decode_kv_put(command)
-    return (f"{describe_name(key)} {describe_value(value, readable)}"
+    return (f"{describe_name(key)} {_value(value, readable)}"
             + (f" ttl {describe_time(ttl_ms, readable)}" if ttl_ms else "") + _if(condition))
 
 

@@ -71,13 +71,6 @@ def describe_bytes(data: bytes) -> str:
     return text
 
 
-def describe_value(data: bytes, readable: bool) -> str:
-    """Return a key's value in quotes. If `readable`, binary data is described only by its size."""
-    if readable and b"\0" in data[:MESSAGE_BYTES_SHOWN]:
-        return f"({len(data):,} bytes of binary data)"
-    return describe_bytes(data)
-
-
 def describe_name(name: bytes) -> str:
     """The name of a queue or a key: bare where that is clear, else in quotes."""
     text = name.decode("utf-8", "backslashreplace")
