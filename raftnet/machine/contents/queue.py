@@ -31,10 +31,10 @@ from raftnet.machine.containers.sortedset import SortedSet
 from raftnet.machine.contents import senttimes
 from raftnet.machine.contents.dedup import Dedup
 from raftnet.machine.contents.expiring import ExpiringSet, Rows
+from raftnet.machine.contents.expiryseries import ExpirySeries
 from raftnet.machine.contents.groups import Groups, was_delivered
 from raftnet.machine.contents.history import shared
 from raftnet.machine.contents.leases import Lease, Leases
-from raftnet.machine.contents.losses import Losses
 from raftnet.machine.contents.message import Message, Waiting
 from raftnet.machine.contents.prioritylevel import Level
 from raftnet.machine.contents.settings import Settings
@@ -92,7 +92,7 @@ class Queue(Level):
         self.events: list[int] | None = None            # what happens seldom
         self.held_before = self.leased_before = 0       # messages, when counting began
         self.used_ms = 0                    # of the last dequeue, or end of a lease or wait
-        self.losses: Losses | None = None
+        self.losses: ExpirySeries | None = None
 
     # --- what is there
 

@@ -16,9 +16,9 @@ from raftnet.machine.contents.eventcounts import (DELIVERY_LIMIT, DONE, EXPIRED,
                                                   add_events, count_events)
 from raftnet.machine.contents.groups import was_delivered
 from raftnet.machine.contents.leases import Lease
-from raftnet.machine.contents.losses import note_loss
 from raftnet.machine.contents.message import Message, Waiting, later
 from raftnet.machine.contents.queue import MESSAGE_OVERHEAD_BYTES, Queue
+from raftnet.machine.contents.queuelosses import note_loss
 from raftnet.machine.contents.senttimes import SPARE, Finder, forget
 from raftnet.machine.contents.settings import Settings, default_dead_letter, defaults_of
 from raftnet.machine.operations import groupsandjobs

@@ -8,15 +8,15 @@ with its messages.
 from bisect import insort
 from typing import Any
 
-from raftnet.machine.contents.losses import (
+from raftnet.machine.contents.expiryseries import ExpirySeries
+from raftnet.machine.contents.message import Message
+from raftnet.machine.contents.queue import Queue
+from raftnet.machine.contents.queuelosses import (
     CONSUMER_SEEN_MS,
-    Losses,
     current_losses,
     has_consumer,
     is_served,
 )
-from raftnet.machine.contents.message import Message
-from raftnet.machine.contents.queue import Queue
 from raftnet.machine.contents.settings import DEAD_LETTER_ENDING
 from raftnet.machine.machine import Machine
 from raftnet.wire.celeryqueues import is_celery_internal
@@ -64,7 +64,7 @@ def _newest_dead_letter(queue: Queue) -> Message | None:
     return message if message is not None and message.origin and message.history else None
 
 
-def _keeps_losing(queue: Queue, losses: Losses, now_ms: int) -> bool:
+def _keeps_losing(queue: Queue, losses: ExpirySeries, now_ms: int) -> bool:
     """Return whether a series of expiries is long enough for a note, and is likely to continue."""
     if is_served(queue, now_ms) and not losses.was_served:      # somebody has just repaired it
         return False

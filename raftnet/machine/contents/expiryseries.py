@@ -1,0 +1,22 @@
+"""ExpirySeries: a node's record of the messages that a queue has lost (queuelosses.py)."""
+
+from dataclasses import dataclass
+
+
+@dataclass(slots=True)
+class ExpirySeries:
+    """Expiries without an acknowledgement between them. Times are cluster time."""
+
+    done: int                   # Queue.done during the series; any other value has ended it
+    first_ms: int
+    last_ms: int
+    count: int = 0
+    longest_gap_ms: int = 0     # between two expiries
+    was_served: bool = False    # at the last expiry
+
+    def add(self, now_ms: int, is_served: bool) -> None:
+        """Count one more expiry."""
+        self.count += 1
+        self.longest_gap_ms = max(self.longest_gap_ms, now_ms - self.last_ms)
+        self.last_ms = now_ms
+        self.was_served = is_served
