@@ -390,7 +390,8 @@ def _strangers(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
                       address=status.address)
 
 
-_RULES = (failing_jobs, old_messages, held_calls, slow_syncs, queue_notes,      # LEADING comes first
+# The rules for the kinds in LEADING come first.
+_RULES = (failing_jobs, old_messages, held_calls, slow_syncs, queue_notes,
           _several_clusters, _digests, _same_identity, securing.refusals,
           _founding, _no_quorum, _no_leader, shardfindings.own_state, _strangers, damaged_pages,
           damaged_files, *findings.RULES, low_disks, largest_queues, stuck_schedules,

@@ -37,8 +37,8 @@ _MAGIC = b"raftnet plots 1\n"
 _EVENTS_BYTES = 1 << 16
 _EVENTS = struct.Struct("<I")                   # length of the JSON text behind it
 _HEAD = struct.Struct("<IB255s")                # when it was written last, the name
-# Time / step, `watched`, `failed`, and the rest of a Point. For 0.1.0, `failed` is the upper half of
-# `watched`, which it leaves at 0.
+# Time / step, `watched`, `failed`, and the rest of a Point. For 0.1.0, `failed` is the upper half
+# of `watched`, which it leaves at 0.
 _POINT = struct.Struct("<IHe4f")
 _HALF_MAX = 65_504
 # `watched` is _UNWATCHED plus the recorded time, in ticks of the step. Up to 0.3.0, it was a small
