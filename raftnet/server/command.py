@@ -354,6 +354,9 @@ def _run(address: str, arguments: argparse.Namespace, foreign: Foreign | None,
     server = None
     try:
         store, repaired = _open(Disk(arguments.data), address, arguments, config, actions)
+        # A restore or repair leaves a whole state machine as garbage. A later collection would
+        # also walk all the data that the server loads.
+        gc.collect()
         if security is not None:
             mark_secured(store.disk)
             _log_security(security, foreign, actions)

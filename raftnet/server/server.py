@@ -131,7 +131,6 @@ class Server:
         that signals are heard whatever the disk does."""
         sys.setswitchinterval(SWITCH_INTERVAL_S)
         # With many messages a collection stalls the loop. So no operation may build a cycle.
-        gc.collect()
         gc.freeze()
         gc.disable()
         self._worker.run(self._serve)
