@@ -8,7 +8,7 @@ from raftnet.wire.receives import Settle
 
 
 async def receive(client: AsyncClient, queue: bytes, lease_s: float, count: int, wait_s: float,
-                  consumer: str, options: int) -> list[Received]:
+                  consumer: str | None, options: int) -> list[Received]:
     """Like AsyncQueue.lease, with the options of a RECEIVE."""
     return await client._perform(receives.receive(client._caller, queue, lease_s, count, wait_s,
                                                   consumer, options))

@@ -1,0 +1,1 @@
+"""Joins the commands of concurrent requests (docs/internals/web.md, Joined requests)."""

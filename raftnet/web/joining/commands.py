@@ -1,0 +1,148 @@
+"""JoinedCommands: the frequent commands of HTTP and SQS, which concurrent requests share.
+
+A command costs the nodes far more than a further message or receipt in it. Each token has its own
+JoinedCommands, with its own client, so the requests of different tokens are never joined.
+"""
+
+from collections.abc import Awaitable, Callable
+from typing import NamedTuple, TypeVar
+
+from raftnet.client.aio import receiving
+from raftnet.client.aio.client import AsyncClient
+from raftnet.client.calls.receives import Received
+from raftnet.client.core.clocks import clock
+from raftnet.client.values.checks import to_bytes
+from raftnet.client.values.receipts import AsyncLeasedMessage
+from raftnet.web.joining.joiner import Joiner
+from raftnet.wire.queueresults import Outcome
+from raftnet.wire.receives import LATE
+from raftnet.wire.slots import slot_of_delivery
+
+BYTES_MAX = 4 * 1024        # of a joined message; a larger one would gain little
+POLLS_BETWEEN_TRIES = 32    # see `_take`
+
+Receipt = tuple[int, int]       # message id and delivery
+_Taken = TypeVar("_Taken")
+
+
+class Destination(NamedTuple):
+    """A queue, and the options that all messages of an enqueue have."""
+
+    queue: str
+    priority: int = 0
+    delay_s: float = 0.0
+    ttl_s: float = 0.0
+    group: str | bytes | None = None
+    keep_s: float = 0.0
+
+
+class NewMessage(NamedTuple):
+    """A message to enqueue."""
+
+    data: bytes
+    dedup: str | bytes = ""         # empty: none
+
+
+class Added(NamedTuple):
+    """The result of enqueueing a message."""
+
+    message_id: int
+    is_duplicate: bool      # then the id is that of the earlier message
+
+
+class Source(NamedTuple):
+    """A queue, and the options of a lease."""
+
+    queue: str
+    lease_s: float
+    consumer: str | None
+
+
+class JoinedCommands:
+    """Commands of `client`. `give_back` returns the messages of a cancelled call to their queue."""
+
+    def __init__(self, client: AsyncClient,
+                 give_back: Callable[[list[AsyncLeasedMessage]], object]) -> None:
+        self._client = client
+        self._enqueues = Joiner(self._enqueue)
+        self._acks = Joiner(self._ack)
+        self._leases = Joiner(self._lease, give_back)
+        self._receives = Joiner(self._receive,
+                                lambda received: give_back([each.message for each in received]))
+        self._polls_until_try = POLLS_BETWEEN_TRIES
+
+    # --- enqueueing
+
+    def enqueue(self, to: Destination, messages: list[NewMessage]) -> Awaitable[list[Added]]:
+        """Enqueue all of the messages or none."""
+        for message in messages:
+            if len(message.data) > BYTES_MAX:
+                return self._enqueue(to, messages)
+        return self._enqueues.run(to, messages)
+
+    async def _enqueue(self, to: Destination, messages: list[NewMessage]) -> list[Added]:
+        queue = self._client.queue(to.queue)
+        if len(messages) == 1 and not messages[0].dedup:        # cheaper than a batch
+            message_id = await queue.enqueue(messages[0].data, to.priority, to.delay_s, to.ttl_s,
+                                             group=to.group, keep_s=to.keep_s)
+            return [Added(message_id, False)]
+        dedup = [message.dedup for message in messages]
+        ids = await queue.enqueue_batch(
+            [message.data for message in messages], to.priority, to.delay_s, to.ttl_s,
+            dedup if any(dedup) else None, group=to.group, keep_s=to.keep_s)
+        duplicates = set(ids.duplicates)
+        return [Added(message_id, place in duplicates) for place, message_id in enumerate(ids)]
+
+    # --- acknowledging
+
+    def ack(self, receipts: list[Receipt]) -> Awaitable[list[Outcome]]:
+        """Acknowledge messages. Only receipts of one slot are joined, because the shards of
+        different slots can fail separately."""
+        slots = {slot_of_delivery(delivery) for _, delivery in receipts}
+        if len(slots) > 1:
+            return self._ack(None, receipts)
+        return self._acks.run(slots.pop(), receipts)
+
+    def _ack(self, _slot: int | None, receipts: list[Receipt]) -> Awaitable[list[Outcome]]:
+        return self._client.ack(list(receipts))
+
+    # --- leasing
+
+    def lease(self, source: Source, count: int,
+              wait_s: float) -> Awaitable[list[AsyncLeasedMessage]]:
+        """Lease up to `count` messages. Only leases of one message are joined, because others
+        could be cut short by the size limit of a shared reply."""
+        if count > 1:
+            return self._lease(source, [None] * count, wait_s)
+        return self._take(self._leases, self._lease, source, count, wait_s)
+
+    def receive(self, source: Source, count: int, wait_s: float) -> Awaitable[list[Received]]:
+        """Lease up to `count` messages with late receipts, for a standard queue of SQS."""
+        return self._take(self._receives, self._receive, source, count, wait_s)
+
+    async def _take(self, joiner: Joiner[Source, None, _Taken],
+                    send: Callable[[Source, list[None], float], Awaitable[list[_Taken]]],
+                    source: Source, count: int, wait_s: float) -> list[_Taken]:
+        """A command that waits cannot be shared. So a long poll first tries without waiting, as
+        long as such tries find messages. After one that did not, the next polls wait at once."""
+        wanted = [None] * count
+        if not wait_s:
+            return await joiner.run(source, wanted)
+        if self._polls_until_try:
+            self._polls_until_try -= 1
+            return await send(source, wanted, wait_s)
+        deadline = clock() + wait_s
+        if found := await joiner.run(source, wanted):
+            return found
+        self._polls_until_try = POLLS_BETWEEN_TRIES
+        return await send(source, wanted, max(0.0, deadline - clock()))
+
+    def _lease(self, source: Source, wanted: list[None],
+               wait_s: float = 0.0) -> Awaitable[list[AsyncLeasedMessage]]:
+        return self._client.queue(source.queue).lease(source.lease_s, len(wanted), wait_s,
+                                                      source.consumer)
+
+    def _receive(self, source: Source, wanted: list[None],
+                 wait_s: float = 0.0) -> Awaitable[list[Received]]:
+        return receiving.receive(self._client, to_bytes(source.queue), source.lease_s, len(wanted),
+                                 wait_s, source.consumer, LATE)

@@ -1,0 +1,137 @@
+"""Joiner: sends the items of concurrent calls, such as messages or receipts, in one command.
+
+The calls of one turn of the event loop leave together, so none waits for a timer or for another
+call's reply. While no other call is running, a call is sent at once.
+
+A call is sent again alone only if the joined command has certainly done nothing for it. Any other
+error, such as an unknown outcome, goes to all callers.
+"""
+
+import asyncio
+import copy
+from collections.abc import Awaitable, Callable, Hashable
+from dataclasses import dataclass, field
+from typing import Generic, TypeVar
+
+from raftnet.errors import ErrorCode, RefusedError
+
+ITEMS_MAX = 128         # in a joined command; more would gain little
+
+Key = TypeVar("Key", bound=Hashable)
+Item = TypeVar("Item")
+Result = TypeVar("Result")
+
+
+@dataclass(slots=True)
+class _Call(Generic[Item, Result]):
+    """One caller's part of a batch."""
+
+    items: list[Item]
+    results: asyncio.Future[list[Result] | None]        # None: send the items alone
+
+
+@dataclass(slots=True)
+class _Batch(Generic[Item, Result]):
+    """The calls that share a command. Its task sends that, so it depends on none of the callers."""
+
+    calls: list[_Call[Item, Result]] = field(default_factory=list)
+    item_count: int = 0
+    task: asyncio.Task[None] = field(init=False)
+
+
+class Joiner(Generic[Key, Item, Result]):
+    """Joins calls with equal keys.
+
+    `send` sends one command, and returns a result for each item, in order. A lease may return fewer
+    results. `give_back` gets the results of a caller that was cancelled."""
+
+    def __init__(self, send: Callable[[Key, list[Item]], Awaitable[list[Result]]],
+                 give_back: Callable[[list[Result]], object] | None = None) -> None:
+        self._send = send
+        self._give_back = give_back
+        self._unsent: dict[Key, _Batch[Item, Result]] = {}
+        self._running = 0           # calls that have not returned
+
+    async def run(self, key: Key, items: list[Item]) -> list[Result]:
+        """Return what `send(key, items)` would, or raise its error."""
+        self._running += 1
+        try:
+            results = None
+            if self._running > 1:
+                results = await self._join(key, items)
+            if results is None:
+                results = await self._send(key, items)
+            return results
+        finally:
+            self._running -= 1
+
+    async def _join(self, key: Key, items: list[Item]) -> list[Result] | None:
+        """Add a call to the next batch of its key, and wait for its results."""
+        loop = asyncio.get_running_loop()
+        batch = self._unsent.get(key)
+        if batch is None or batch.item_count + len(items) > ITEMS_MAX:
+            batch = self._unsent[key] = _Batch()
+            batch.task = loop.create_task(self._send_batch(key, batch))
+        call: _Call[Item, Result] = _Call(items, loop.create_future())
+        batch.calls.append(call)
+        batch.item_count += len(items)
+        try:
+            return await call.results
+        except asyncio.CancelledError:
+            self._leave(key, batch, call)
+            raise
+
+    def _leave(self, key: Key, batch: _Batch[Item, Result], call: _Call[Item, Result]) -> None:
+        """Clean up after a cancelled call. The last caller to leave cancels the command."""
+        if not call.results.cancelled():        # its outcome had just arrived
+            if call.results.exception() is None:
+                self._abandon(call.results.result())
+        elif all(each.results.cancelled() for each in batch.calls):
+            self._close(key, batch)
+            batch.task.cancel()
+
+    def _close(self, key: Key, batch: _Batch[Item, Result]) -> None:
+        """Let no further call join the batch."""
+        if self._unsent.get(key) is batch:
+            del self._unsent[key]
+
+    async def _send_batch(self, key: Key, batch: _Batch[Item, Result]) -> None:
+        self._close(key, batch)
+        calls = [call for call in batch.calls if not call.results.cancelled()]
+        if not calls:
+            return
+        try:
+            results = await self._send(key, [item for call in calls for item in call.items])
+        except Exception as error:      # noqa: BLE001  # the callers raise it
+            self._fail(calls, error)
+        else:
+            self._distribute(calls, results)
+
+    def _distribute(self, calls: list[_Call[Item, Result]], results: list[Result]) -> None:
+        start = 0
+        for call in calls:
+            own = results[start:start + len(call.items)]
+            start += len(call.items)
+            if call.results.cancelled():
+                self._abandon(own)
+            elif results and not own:       # the queue may have more messages than fit in a reply
+                call.results.set_result(None)
+            else:
+                call.results.set_result(own)
+
+    def _fail(self, calls: list[_Call[Item, Result]], error: Exception) -> None:
+        # The client reports a full disk only when the time limit of all these calls is over.
+        may_work_alone = (len(calls) > 1 and isinstance(error, RefusedError)
+                          and error.code != ErrorCode.DISK_FULL)
+        for call in calls:
+            if call.results.cancelled():
+                continue
+            if may_work_alone:
+                call.results.set_result(None)
+            else:
+                own_error = copy.copy(error)        # a caller may change its text
+                call.results.set_exception(own_error.with_traceback(error.__traceback__))
+
+    def _abandon(self, results: list[Result] | None) -> None:
+        if results and self._give_back is not None:
+            self._give_back(results)
