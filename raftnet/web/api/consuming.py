@@ -26,6 +26,7 @@ from raftnet.web.api.routes import IDEMPOTENCY_KEY, KEY_REUSED, Answer, Paramete
 from raftnet.web.api.schemas import ANY_BYTES, as_json, listed
 from raftnet.web.http.messages import Problem, Response
 from raftnet.web.http.room import RETRY
+from raftnet.web.joining.commands import Source
 from raftnet.wire.commands import Status
 from raftnet.wire.queueresults import Outcome
 
@@ -71,11 +72,14 @@ async def lease(call: Call) -> Response:
 
 
 async def _leased(call: Call, lease_s: float, wait_s: float) -> list[Any]:
-    given = call.given
+    count, consumer = call.given.get("count", 1), call.given.get("consumer")
+    if call.has_key:
+        return await call.queue.lease(lease_s, count, wait_s, consumer)
     try:
-        return await call.queue.lease(lease_s, given.get("count", 1), wait_s, given.get("consumer"))
+        return await call.service.joined.lease(Source(call.name("queue"), lease_s, consumer), count,
+                                               wait_s)
     except NoAnswerError as error:
-        if call.has_key or error.known:
+        if error.known:
             raise
         raise Problem(503, f"{error}; retry the request (if it leased a message, that message is "
                       "redelivered when the lease expires)", RETRY) from error
@@ -114,7 +118,9 @@ async def ack(call: Call) -> Response:
     if result and len(receipts) > 1:
         raise Problem(422, f"the body is the result of one job, but there are {len(receipts)} "
                       "receipts: acknowledge each job separately, or send no body")
-    return _outcomes(receipts, await call.client.ack(receipts, result=result))
+    if result or call.has_key:
+        return _outcomes(receipts, await call.client.ack(receipts, result=result))
+    return _outcomes(receipts, await call.service.joined.ack(list(map(parse_receipt, receipts))))
 
 
 async def nack(call: Call) -> Response:

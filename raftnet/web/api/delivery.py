@@ -130,9 +130,13 @@ class Acks:
     async def give_back(self, messages: Messages) -> None:
         """Return messages to their queue. This continues if the caller is cancelled, and a web
         process that stops waits for it."""
-        await asyncio.shield(self._start(self._shard_of(messages[0]), _settle(
+        await asyncio.shield(self.begin_give_back(messages))
+
+    def begin_give_back(self, messages: Messages) -> asyncio.Task[None]:
+        """Return messages to their queue in the background."""
+        return self._start(self._shard_of(messages[0]), _settle(
             lambda: self.client.release(messages, 0.0, _GONE),
-            "cannot return messages to their queue before their leases expire", may_be_stale=True)))
+            "cannot return messages to their queue before their leases expire", may_be_stale=True))
 
     async def send(self) -> None:
         """Send the pending acknowledgements, so that they precede all later commands."""

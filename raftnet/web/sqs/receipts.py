@@ -57,7 +57,7 @@ async def _delete(call: Call, entries: dict[str, Fields]) -> _Outcomes:
             receipts[entry_id] = _read_receipt(entry)
         except SqsError as error:
             outcomes[entry_id] = error
-    stale = await _stale(call.client.ack, receipts)
+    stale = await _stale(call.service.joined.ack, receipts)
     if not is_fifo(name):
         await _stale(_settler(call, name, None), stale)
         return outcomes

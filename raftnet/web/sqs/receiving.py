@@ -3,7 +3,7 @@
 import asyncio
 import base64
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from itertools import pairwise, takewhile
 
 from raftnet.client.aio import receiving
@@ -13,6 +13,7 @@ from raftnet.client.core.clocks import clock
 from raftnet.client.values.checks import to_bytes
 from raftnet.input.messageuuids import format_uuid
 from raftnet.report.jsonforms import printable
+from raftnet.web.joining.commands import Source
 from raftnet.web.sqs import contents
 from raftnet.web.sqs.attributes import VISIBILITY_S_MAX, WAIT_S_MAX, is_fifo
 from raftnet.web.sqs.call import ACCOUNT, Call
@@ -42,21 +43,21 @@ async def receive_message(call: Call) -> Object:
     is_requested = _matcher(set(fields.texts("MessageAttributeNames")))
     attempt_id = fields.identifier("ReceiveRequestAttemptId") if is_fifo(name) else ""
     shared_id = attempt_id or call.invocation_id
-    receive = call.repeats.begin((call.key_id, name, shared_id) if shared_id else None)
+    # `told` must not refer to `call`: in a cycle, both would wait for the garbage collector.
+    repeats, acks = call.repeats, call.service.acks
+    receive = repeats.begin((call.key_id, name, shared_id) if shared_id else None)
     leased: list[Received] = []
 
     async def told(arrived: bool) -> None:
         arrived = arrived and leased is receive.messages        # a retry may have leased others
-        if unseen := call.repeats.end(receive, arrived, ATTEMPT_S if attempt_id else INVOCATION_S):
-            await call.service.acks.give_back([each.message for each in unseen])
+        if unseen := repeats.end(receive, arrived, ATTEMPT_S if attempt_id else INVOCATION_S):
+            await acks.give_back([each.message for each in unseen])
 
     try:
         async with receive.turn:
             if not await _renew(call, receive, lease_s):
-                receive.messages = await receiving.receive(
-                    call.client, to_bytes(name), lease_s, count, max(0.0, began + wait_s - clock()),
-                    f"{_CONSUMER} {call.key_id.partition('.')[0]}".rstrip(),
-                    LATE | BATCH if is_fifo(name) else LATE)
+                receive.messages = await _lease(call, name, lease_s, count,
+                                                max(0.0, began + wait_s - clock()))
                 receive.has_arrived, receive.leased_ms = False, round(1000 * time.time())
         leased = receive.messages
         messages = [_message_object(call, each, receive.leased_ms, system_names, is_requested)
@@ -71,6 +72,15 @@ async def receive_message(call: Call) -> Object:
         return {}
     call.told = told
     return {"Messages": messages}
+
+
+def _lease(call: Call, name: str, lease_s: float, count: int,
+           wait_s: float) -> Awaitable[list[Received]]:
+    consumer = f"{_CONSUMER} {call.key_id.partition('.')[0]}".rstrip()
+    if is_fifo(name):       # not joined, because the messages of a group must go to one consumer
+        return receiving.receive(call.client, to_bytes(name), lease_s, count, wait_s, consumer,
+                                 LATE | BATCH)
+    return call.service.joined.receive(Source(name, lease_s, consumer), count, wait_s)
 
 
 async def _renew(call: Call, receive: Receive, lease_s: float) -> bool:
