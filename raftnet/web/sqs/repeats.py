@@ -5,14 +5,18 @@ attempt has ended and no answer has arrived. Answers are kept in this web proces
 """
 
 import asyncio
+import pickle
 from collections import OrderedDict
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from raftnet.client.calls.receives import Received
+from raftnet.client.core.clocks import clock
 from raftnet.web.http.limits import KIB, MIB
 
 BYTES_MAX = 32 * MIB
 _MESSAGE_BYTES = KIB        # the memory of a kept message, besides its data
+_SWEEP_S = 60.0             # between two searches for expired answers
 Key = tuple[str, str, str]      # access key id, queue, and the id that the attempts share
 
 
@@ -28,22 +32,31 @@ class Receive:
     has_arrived: bool = False   # an answer with these messages has reached the client's machine
 
 
+class _Answer(NamedTuple):
+    """The answer of a finished call. Its messages are pickled, because a busy process keeps tens of
+    thousands, and the garbage collector would spend a quarter of the time on their objects."""
+
+    messages: bytes
+    leased_ms: int
+    size: int
+    expires: float              # by `clock`
+
+
 class Repeats:
     """The calls that are in flight, and those that have recently returned messages."""
 
     def __init__(self) -> None:
         self._running: dict[Key, Receive] = {}
-        # Oldest first, each with its size and the timer that forgets it.
-        self._kept: OrderedDict[Key, tuple[Receive, int, asyncio.TimerHandle]] = OrderedDict()
+        self._kept: OrderedDict[Key, _Answer] = OrderedDict()       # oldest first
         self._bytes = 0
+        self._sweep_timer: asyncio.TimerHandle | None = None
 
     def begin(self, key: Key | None) -> Receive:
         """Start an attempt, and return its call. `end` must follow."""
         if key is None:
             receive = Receive(None)
         else:
-            receive = self._running[key] = (
-                self._running.get(key) or self._forget(key) or Receive(key))
+            receive = self._running[key] = self._running.get(key) or self._restore(key)
         receive.attempts += 1
         return receive
 
@@ -61,16 +74,37 @@ class Repeats:
 
     def _keep(self, key: Key, receive: Receive, keep_s: float) -> None:
         size = sum(len(each.message.data) + _MESSAGE_BYTES for each in receive.messages)
-        timer = asyncio.get_running_loop().call_later(keep_s, self._forget, key)
-        self._kept[key] = receive, size, timer
+        self._kept[key] = _Answer(pickle.dumps(receive.messages), receive.leased_ms, size,
+                                  clock() + keep_s)
         self._bytes += size
         while self._bytes > BYTES_MAX:
             self._forget(next(iter(self._kept)))
+        if self._sweep_timer is None:
+            self._plan_sweep()
 
-    def _forget(self, key: Key) -> Receive | None:
+    def _restore(self, key: Key) -> Receive:
+        """Return the call of a kept answer, or else a new call."""
         if key not in self._kept:
-            return None
-        receive, size, timer = self._kept.pop(key)
-        timer.cancel()
-        self._bytes -= size
-        return receive
+            return Receive(key)
+        answer = self._forget(key)
+        if answer.expires <= clock():
+            return Receive(key)
+        return Receive(key, messages=pickle.loads(answer.messages), leased_ms=answer.leased_ms,
+                       has_arrived=True)
+
+    def _forget(self, key: Key) -> _Answer:
+        answer = self._kept.pop(key)
+        self._bytes -= answer.size
+        return answer
+
+    def _plan_sweep(self) -> None:
+        self._sweep_timer = asyncio.get_running_loop().call_later(_SWEEP_S, self._sweep)
+
+    def _sweep(self) -> None:
+        """Free the memory of expired answers."""
+        self._sweep_timer = None
+        now = clock()
+        for key in [key for key, answer in self._kept.items() if answer.expires <= now]:
+            self._forget(key)
+        if self._kept:
+            self._plan_sweep()

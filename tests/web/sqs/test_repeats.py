@@ -5,6 +5,7 @@ import json
 from unittest import mock
 
 from raftnet.client.aio import cancelled
+from raftnet.client.core.clocks import clock
 from raftnet.errors import ErrorCode
 from raftnet.web.sqs import receiving, repeats
 from tests.client.fakenode import Refuse
@@ -24,11 +25,15 @@ class RepeatsTest(MessageCase):
     async def asyncTearDown(self):
         """Check that every attempt has ended, and that a timer will forget every kept answer."""
         self.assertEqual(self.repeats._running, {})
-        for key, (_, _, timer) in list(self.repeats._kept.items()):
-            self.assertFalse(timer.cancelled())
-            self.repeats._forget(key)
-            self.assertTrue(timer.cancelled())      # it would forget a later answer too early
-        self.assertEqual(self.repeats._bytes, 0)
+        if self.repeats._kept:
+            self.assertFalse(self.repeats._sweep_timer.cancelled())
+        with self.later(receiving.ATTEMPT_S):
+            self.repeats._sweep()
+        self.assertEqual((self.repeats._kept, self.repeats._bytes), ({}, 0))
+
+    def later(self, seconds):
+        """Return a context in which the kept answers are so much older."""
+        return mock.patch.object(repeats, "clock", return_value=clock() + seconds)
 
     async def fill(self, *bodies):
         await self.client.queue("q").enqueue_batch(list(bodies))
@@ -161,17 +166,30 @@ class RepeatsTest(MessageCase):
         await self.create(FIFO)
         for body in "abcd":
             await self.send_fifo(body, body)
-        loop, timers = asyncio.get_running_loop(), []
-        for fields in ({"invocation": "i"}, {"ReceiveRequestAttemptId": "k"}):
-            with mock.patch.object(loop, "call_later", wraps=loop.call_later) as call_later:
-                await self.receive(FIFO, **fields)
-            timers += [call.args for call in call_later.call_args_list
-                       if call.args[1] == self.repeats._forget]
-        self.assertEqual([seconds for seconds, *_ in timers], [60, 300])
-        for _, forget, key in timers:
-            forget(key)
-        self.assertEqual((self.repeats._kept, self.repeats._bytes), ({}, 0))
-        self.assertEqual(await self.bodies(FIFO, ReceiveRequestAttemptId="k"), ["c", "d"])
+        calls = {60: {"invocation": "i"}, 300: {"ReceiveRequestAttemptId": "k"}}
+        for keep_s, fields in calls.items():
+            with self.later(0):
+                (first,) = await self.receive(FIFO, **fields)
+            with self.later(keep_s - 10):
+                self.assertEqual(await self.receive(FIFO, **fields), [first])
+            with self.later(2 * keep_s):        # the retry has renewed the time
+                (second,) = await self.receive(FIFO, **fields)
+            self.assertNotEqual(first["Body"], second["Body"])
+            self.repeats._forget(next(iter(self.repeats._kept)))
+
+    async def test_a_timer_frees_only_expired_answers_and_then_stops(self):
+        await self.create(FIFO)
+        for body in "ab":
+            await self.send_fifo(body, body)
+        self.enterContext(mock.patch.object(repeats, "_SWEEP_S", 0.001))
+        await self.receive(FIFO, ReceiveRequestAttemptId="k")
+        await self.receive(FIFO, invocation="i")
+        with self.later(60):
+            await self.until(lambda: len(self.repeats._kept) < 2)
+        self.assertEqual([key[2] for key in self.repeats._kept], ["k"])
+        with self.later(300):
+            await self.until(lambda: not self.repeats._kept)
+        self.assertIsNone(self.repeats._sweep_timer)
 
     async def test_the_oldest_answers_are_forgotten_above_the_limit_of_bytes(self):
         self.enterContext(mock.patch.object(repeats, "BYTES_MAX", 25_000))
