@@ -23,10 +23,11 @@ local function http_load(queue, consume)
 end
 
 local function sqs_load(queue, run, wait_s)
+  local url = "http://localhost/000000000000/" .. queue
   local count = 0
   -- As an SDK does, this gives each request its own invocation id and signature.
   local function call(operation, fields)
-    local body = string.format('{"QueueUrl": "http://localhost/000000000000/%s", %s}', queue, fields)
+    local body = string.format('{"QueueUrl": "%s", %s}', url, fields)
     count = count + 1
     local id = string.format("%s%012d", run, count)
     return "POST / HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/x-amz-json-1.0\r\n"
@@ -39,8 +40,12 @@ local function sqs_load(queue, run, wait_s)
   end
   return {
     enqueue = function() return call("SendMessage", '"MessageBody": "' .. BODY .. '"') end,
-    lease = wait_s and function() return call("ReceiveMessage", '"WaitTimeSeconds": ' .. wait_s) end,
-    ack = function(receipt) return call("DeleteMessage", '"ReceiptHandle": "' .. receipt .. '"') end,
+    lease = wait_s and function()
+      return call("ReceiveMessage", '"WaitTimeSeconds": ' .. wait_s)
+    end,
+    ack = function(receipt)
+      return call("DeleteMessage", '"ReceiptHandle": "' .. receipt .. '"')
+    end,
     is_enqueued = function(_, body) return body:find("MD5OfMessageBody", 1, true) end,
     receipt = function(_, body) return body:match('"ReceiptHandle": "([^"]+)"') end,
   }
