@@ -1,0 +1,1 @@
+"""The systems and loads of compare.py."""
