@@ -1,0 +1,118 @@
+#!/usr/bin/env python3
+"""Compare raftnet with etcd, RabbitMQ's quorum queues and NATS JetStream: `compare.py --help`."""
+
+import argparse
+import os
+import signal
+import sys
+import tempfile
+from collections.abc import Callable, Collection
+from pathlib import Path
+
+sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
+
+from raftnet.errors import RaftnetError
+from tools.experiments.machine import describe
+from tools.peers.etcdpeer import ETCD
+from tools.peers.loads import LOADS, build_generator, run_load
+from tools.peers.natspeer import NATS
+from tools.peers.peer import find_program
+from tools.peers.rabbitmqpeer import RABBITMQ
+from tools.peers.raftnetpeer import RAFTNET
+from tools.peers.report import Results, report_lines
+
+PEERS = {peer.name.lower(): peer for peer in (RAFTNET, ETCD, RABBITMQ, NATS)}
+_DESCRIPTION = """\
+Compare raftnet with etcd, RabbitMQ's quorum queues and NATS JetStream.
+Each run starts a new cluster of three nodes on loopback, and the systems take
+turns. The result is printed as Markdown, and each run's figures on stderr.
+"""
+_EPILOG = """\
+It needs Linux, a C compiler, libnghttp2-dev, zlib1g-dev, wrk and the systems'
+servers. `.ci/measure peers` installs them, and runs the whole comparison.
+
+example:
+  python3 tools/compare.py --systems raftnet,etcd --loads lone,http --rounds 3
+"""
+
+
+def compare(options: argparse.Namespace, generator: Path) -> list[Results]:
+    """Run each load on each system once per round."""
+    results = [Results(PEERS[name]) for name in options.systems]
+    for number in range(1, options.rounds + 1):
+        for name in options.loads:
+            for each in results if number % 2 else reversed(results):
+                if not LOADS[name].suits(each.peer):
+                    continue
+                with each.peer.start() as cluster:
+                    figures = run_load(LOADS[name], each.peer, cluster, generator, options.seconds)
+                each.version = cluster.version
+                each.runs.setdefault(name, []).append(figures)
+                print(f"round {number}, {name}, {each.peer.name}: {figures['per_s']:,.0f}/s",
+                      file=sys.stderr, flush=True)
+    return results
+
+
+def _names(choices: Collection[str]) -> Callable[[str], list[str]]:
+    def parse(text: str) -> list[str]:
+        for name in text.split(","):
+            if name not in choices:
+                raise argparse.ArgumentTypeError(f"expected {', '.join(choices)}, got {name!r}")
+        return list(dict.fromkeys(text.split(",")))
+    return parse
+
+
+def _positive(text: str) -> int:
+    if not (text.isascii() and text.isdigit() and int(text)):
+        raise argparse.ArgumentTypeError(f"expected a whole number above 0, got {text!r}")
+    return int(text)
+
+
+def _parser() -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(
+        prog="compare.py", description=_DESCRIPTION, epilog=_EPILOG,
+        formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--systems", type=_names(PEERS), default=list(PEERS), metavar="NAME,...",
+                        help=f"default: {','.join(PEERS)}")
+    parser.add_argument("--loads", type=_names(LOADS), default=list(LOADS), metavar="NAME,...",
+                        help=f"default: {','.join(LOADS)}")
+    parser.add_argument("--rounds", type=_positive, default=5, metavar="N",
+                        help="runs of each load on each system (default: %(default)s)")
+    parser.add_argument("--seconds", type=_positive, default=3, metavar="N",
+                        help="length of a run, after its warm-up (default: %(default)s)")
+    return parser
+
+
+def _check(options: argparse.Namespace) -> None:
+    """Raise RaftnetError now if something is missing, and not minutes later."""
+    if sys.platform != "linux":
+        raise RaftnetError("the load generator needs Linux")
+    pairs = [(LOADS[load], PEERS[system]) for load in options.loads for system in options.systems]
+    if not any(load.suits(peer) for load, peer in pairs):
+        raise RaftnetError("none of these systems can take these loads: add raftnet to --systems")
+    for load, peer in pairs:
+        for program in (*peer.programs, "wrk") if load.is_http else peer.programs:
+            find_program(program)
+
+
+def main() -> int:
+    """Run the comparison, and return the exit status."""
+    options = _parser().parse_args()
+    signal.signal(signal.SIGTERM, signal.default_int_handler)       # removes the clusters' files
+    try:
+        _check(options)
+        with tempfile.TemporaryDirectory(prefix="raftnet-") as folder:
+            results = compare(options, build_generator(folder))
+        print(*report_lines(results), "", sep="\n")
+        for name, text in describe().items():
+            print(f"- {name}: {text}")
+    except (RaftnetError, OSError) as error:
+        print(f"compare.py: {error}", file=sys.stderr)
+        return 1
+    except KeyboardInterrupt:
+        return 130
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
