@@ -1,6 +1,6 @@
 """Measure the CPU time of HTTP and SQS requests beside release 9d3394ca (0.3.0).
 
-    python3 -m tests.web.long_cost [--loads sqs-send,...] [--clients 1,128] [--rounds 7]
+    python3 -m tests.web.long_cost [--loads sqs-send,...] [--clients 1,128] [--rounds 15]
 
 It needs Linux and `wrk`. The web processes of both versions serve one cluster of this checkout, and
 take turns. The CPU time is that of the web process and three nodes, per request, without the child
@@ -99,7 +99,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--loads", default=",".join(LIMITS), help="default: %(default)s")
     parser.add_argument("--clients", help="default: the numbers that have a limit")
-    parser.add_argument("--rounds", type=int, default=7)
+    parser.add_argument("--rounds", type=int, default=15)
     options = parser.parse_args()
     loads = options.loads.split(",")
     if not LIMITS.keys() >= set(loads):
