@@ -59,26 +59,27 @@ def create_queue(web, name):
     urllib.request.urlopen(request, timeout=WAIT_S).close()
 
 
-def run_once(cluster, web, load, clients):
-    """Run a load for one second."""
-    if load.startswith("sqs"):
-        create_queue(web, load)
+def run_once(cluster, web, load, clients, seconds):
     pids = [web.pid, *(node.pid for node in cluster.nodes)]
     before = cpu_us(pids)
-    report = run_wrk(f"http://{web.address}/", SCRIPT, clients, 1,
+    report = run_wrk(f"http://{web.address}/", SCRIPT, clients, seconds,
                      [load, load, str(uuid.uuid4())[:-12]])
     return Run(report.per_s, (cpu_us(pids) - before) / report.requests)
 
 
 def compare(release, load, clients, rounds):
     """Return the runs of this checkout and of the release, on a new cluster."""
+    # With few clients the ratio is near its limit. Many short turns cancel more of the noise.
+    seconds, rounds = (0.15, 5 * rounds) if clients <= 8 else (1, rounds)
     with (LocalCluster(3) as cluster, launch.Web(cluster) as new,
           launch.Web(cluster, root=release) as old):
         cluster.start(WAIT_S)
         runs = {new.start(): [], old.start(): []}
+        if load.startswith("sqs"):
+            create_queue(new, load)
         for number in range(rounds + 1):
             for web in list(runs)[::1 if number % 2 else -1]:
-                runs[web].append(run_once(cluster, web, load, clients))
+                runs[web].append(run_once(cluster, web, load, clients, seconds))
         return runs[new][1:], runs[old][1:]         # the first round warms up
 
 

@@ -1,5 +1,6 @@
 """Runs the HTTP load generator `wrk`, with one thread, and reads its report."""
 
+import math
 import re
 import subprocess
 from collections.abc import Sequence
@@ -18,14 +19,16 @@ class Report(NamedTuple):
     per_s: float
 
 
-def run_wrk(url: str, script: str, clients: int, seconds: int,
+def run_wrk(url: str, script: str, clients: int, seconds: float,
             arguments: Sequence[str] = ()) -> Report:
     """Send the requests of a Lua script, whose `init` gets the `arguments`. Each client has one
     request in flight. Raises RaftnetError if a request fails."""
-    done = subprocess.run(
-        ["wrk", "--threads", "1", "--connections", str(clients), "--duration", f"{seconds}s",
-         "--timeout", _TIMEOUT, "--script", script, url, "--", *arguments],
-        capture_output=True, text=True, check=False)
+    command = ["wrk", "--threads", "1", "--connections", str(clients), "--duration",
+               f"{math.ceil(seconds)}s", "--timeout", _TIMEOUT, "--script", script, url, "--",
+               *arguments]
+    if seconds % 1:     # wrk takes only whole seconds, but it reports after SIGINT too
+        command = ["timeout", "--signal=INT", str(seconds), *command]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
     requests = re.search(r"(\d+) requests in", done.stdout)
     rate = re.search(r"Requests/sec:\s+(\S+)", done.stdout)
     has_failed = done.stderr or any(text in done.stdout for text in _FAILURES)
