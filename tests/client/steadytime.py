@@ -3,15 +3,16 @@
 Such tests give a node a tenth of a second to answer. On a busy machine the answer can take longer,
 and the client would take a healthy node for an unreachable one. So a thread looks at the time
 whenever all other threads are waiting, and a gap between two looks is not counted: by the library's
-`clock`, by its waits for a socket, by `time.sleep`, or by asyncio. Time spent computing, waiting
-for a core or paused therefore uses up no timeout. Without Linux's /proc, only pauses of the whole
-process are left out.
+`clock`, by the wall clock of its locks, by its waits for a socket, by `time.sleep`, or by the
+timers of asyncio and uvloop. Time spent computing, waiting for a core or paused therefore uses up
+no timeout. Without Linux's /proc, only pauses of the whole process are left out.
 
 A test must not spin until this clock advances: it has to sleep between its checks.
 """
 
 import asyncio
 import contextlib
+import functools
 import os
 import sys
 import threading
@@ -20,6 +21,7 @@ from collections.abc import Callable, Iterator
 from unittest import mock
 
 from raftnet.client.blocking.connection import Connection
+from raftnet.client.calls import locks
 from raftnet.client.core import clocks
 
 _LOOK_S = 0.01
@@ -55,6 +57,11 @@ class _SteadyClock:
     def __call__(self) -> float:
         now, paused_s = self._read()
         return now - paused_s
+
+    def wall_clock(self) -> float:
+        """Return the Unix time without the pauses, which a lock would take for a suspension."""
+        _, paused_s = self._read()
+        return time.time() - paused_s
 
     def _read(self) -> tuple[float, float]:
         looked_at, paused_s = self._look
@@ -112,12 +119,49 @@ def _steady() -> Iterator[None]:
     try:
         with mock.patch.object(Connection, "_is_ready", is_ready), \
                 mock.patch.object(time, "sleep", sleep), \
+                mock.patch.object(locks, "wall_clock", steady.wall_clock), \
+                _steady_uvloop(), \
                 mock.patch.object(asyncio.BaseEventLoop, "time", lambda _: steady() - ahead_s):
             yield
     finally:
         _replace_clock(steady, _real_clock)
         stop.set()
         thread.join()
+
+
+def _steady_uvloop() -> contextlib.AbstractContextManager:
+    """Patch the timers of uvloop, if it is loaded. Unlike asyncio's, they ignore `loop.time`."""
+    uvloop = sys.modules.get("uvloop")
+    if uvloop is None:
+        return contextlib.nullcontext()
+    real_call_later = uvloop.Loop.call_later
+
+    def call_later(loop, delay_s, callback, *arguments, context=None):
+        start_timer = functools.partial(real_call_later, loop, context=context)
+        return _SteadyTimer(start_timer, delay_s, functools.partial(callback, *arguments))
+
+    return mock.patch.object(uvloop.Loop, "call_later", call_later)
+
+
+class _SteadyTimer:
+    """A timer in real time that starts again until the library's clock has passed its delay."""
+
+    def __init__(self, start_timer: Callable, delay_s: float, callback: Callable) -> None:
+        self._start_timer = start_timer
+        self._deadline = clocks.clock() + delay_s
+        self._callback = callback
+        self._timer = start_timer(delay_s, self._call_if_due)
+
+    def cancel(self) -> None:
+        self._timer.cancel()
+
+    def _call_if_due(self) -> None:
+        left_s = self._deadline - clocks.clock()
+        if left_s > 0:
+            # uvloop rounds a shorter delay to 0. The loop would spin, and so stop the clock.
+            self._timer = self._start_timer(max(left_s, _SLEEP_S_MIN), self._call_if_due)
+        else:
+            self._callback()
 
 
 def _replace_clock(old: Callable[[], float], new: Callable[[], float]) -> None:
