@@ -81,6 +81,14 @@ class ClusterReport:
                 or not any(finding.wrong for finding in self.findings))
 
     @cached_property
+    def confirmed_findings(self) -> list[Finding]:
+        """Return the findings without those that work in progress would cause too."""
+        if self.is_sure:
+            return self.findings
+        # Compared with a look at which no node answered, nothing has stood still.
+        return why.explain(self.look, Look([], {}), bool(self._answered))
+
+    @cached_property
     def status(self) -> Object:
         """Return the report as a JSON object, without the queues."""
         found = status_object(self.look.found, self.view.split_text)

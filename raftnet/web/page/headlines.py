@@ -35,8 +35,6 @@ _NAME_MAX = 30              # characters of a queue's name
 # These findings stop writes if they are about the leader, or leave too few voters for a quorum.
 _STOP_THE_LEADER = ("disk_full", "limit_reached", "apply_stands")
 _STOP_A_VOTER = ("disk_full", "disk_stands", "voter_stuck")
-# Without an earlier look, work in progress causes these findings too.
-_UNCONFIRMED = ("apply_stands", "disk_stands", "voter_stuck", "change_stuck")
 # These findings are built here from their facts, with a link.
 _ABOUT_QUEUES = (*NOTE_KINDS, FAILING, "old_messages", "held_calls")
 # For each kind: the headline for one queue, the headline for several, and the queue's tab.
@@ -54,7 +52,7 @@ _NOTES: dict[int, tuple[str, str, str]] = {
 
 def finding_objects(report: ClusterReport) -> list[Object]:
     """Return the report's findings for the dashboard, the most important first."""
-    findings = [each for each in report.findings if each.kind not in _ABOUT_QUEUES]
+    findings = [each for each in report.confirmed_findings if each.kind not in _ABOUT_QUEUES]
     notes = [_failure_object(each) for each in failures(report.look.figures)]
     notes += [_old_queue_object(each) for each in report.look.backlogs.old]
     notes += [_crowded_queue_object(each) for each in report.look.backlogs.crowded]
@@ -93,10 +91,9 @@ def _is_problem(finding: Finding) -> bool:
 def _outage_causes(report: ClusterReport) -> list[Finding]:
     """Return the findings that stop the cluster because of the nodes that they are about."""
     view = report.view
-    wrong = [finding for finding in report.findings if finding.wrong]
+    wrong = [finding for finding in report.confirmed_findings if finding.wrong]
     if view.leader is None:
         return wrong
-    wrong = [finding for finding in wrong if report.is_sure or finding.kind not in _UNCONFIRMED]
     causes = [finding for finding in wrong if finding.kind == "change_stuck"
               or finding.kind in _STOP_THE_LEADER
               and finding.address in (view.leader.address, view.server)]

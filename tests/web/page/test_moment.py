@@ -105,11 +105,31 @@ class MomentTest(MomentCase):
         self.play.node(1).disk_full = True
         self.assertEqual(self.levels(), [("disk_full", "now")])
 
-    def test_a_stall_is_red_only_after_a_second_look(self):
-        self.play.follow(stable_index=90)
+    def first_levels(self) -> list[tuple[str, str]]:
+        """Return the same for a moment that has no earlier look to compare with."""
         first = ClusterReport(Moment(NOW, NOW), self.play.look(), None, {}, None, {})
-        self.assertEqual(moment_object(first, self.events, False)["findings"][0]["level"], "soon")
+        findings = moment_object(first, self.events, False)["findings"]
+        return [(each["kind"], each["level"]) for each in findings]
+
+    def test_a_stall_is_shown_only_after_a_second_look(self):
+        self.play.follow(stable_index=90)
+        self.assertEqual(self.first_levels(), [("all_well", "well")])
         self.assertEqual(self.levels(), [("disk_stands", "now")] * 3)
+
+    def test_work_in_progress_is_no_problem_at_the_first_look(self):
+        self.play.member(2).match_index = 90
+        self.play.node(3).applied_index = 90
+        self.play.node(1).membership_index = 101
+        self.assertEqual(self.first_levels(), [("all_well", "well")])
+        self.assertEqual({kind for kind, _ in self.levels()},
+                         {"voter_stuck", "apply_stands", "change_stuck"})
+
+    def test_a_failure_is_shown_at_the_first_look(self):
+        self.play.node(2).stable_index = 90
+        self.play.kill(3)
+        self.assertEqual(self.first_levels(), [("not_heard", "soon")])
+        self.play.kill(2)
+        self.assertEqual(self.first_levels(), [("no_quorum", "now")])
 
     def test_whatever_why_says_has_a_sentence(self):
         advice = "Do this: python3 mqclient.py add a:1; or that"
