@@ -274,6 +274,20 @@ class WhyTest(unittest.TestCase):
         play.member(2).match_index = 95
         self.assert_found(self.find(play, before), "all_well")
 
+    def test_the_first_entry_after_an_idle_time_is_only_in_flight(self):
+        for is_voter in (True, False):
+            with self.subTest(is_voter=is_voter):
+                play = Play()
+                play.member(3).voter = is_voter
+                before = play.look()
+                leader = play.node(1)
+                leader.last_index = leader.stable_index = 101
+                leader.commit_index = leader.applied_index = 101
+                play.member(2).match_index = 101
+                stuck = {"voter_stuck", "learner_stuck"}
+                self.assertFalse(stuck & {each.kind for each in self.find(play, before)})
+                self.assertTrue(stuck & {each.kind for each in self.find(play, play.look())})
+
     def test_slow_disk_and_apply(self):
         play = Play()
         play.node(2).stable_index = 90
