@@ -310,8 +310,8 @@ def learners(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
         held = held_text(member, now.leader)
         if _has_no_room(member, now):
             continue                            # full_disks()
-        has_stood = earlier and grown <= 0 and earlier.match_index < before.leader.last_index
-        if behind > 0 and (before is None or has_stood):
+        was_behind = earlier is not None and earlier.match_index < before.leader.last_index
+        if behind > 0 and (before is None or (was_behind and grown <= 0)):
             yield Finding("learner_stuck", f"the learner {member.address} has stopped catching up: "
                           f"it {held}", _CHECK_LOG, address=member.address)
         elif behind > BEHIND_ENTRIES:
@@ -335,8 +335,8 @@ def behind(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
         missing = now.leader.commit_index - member.match_index
         earlier = _earlier(before, member, now)
         grown = member.match_index - earlier.match_index if earlier else None
-        has_stood = earlier and grown <= 0 and earlier.match_index < before.leader.commit_index
-        if missing > 0 and (before is None or has_stood):
+        was_behind = earlier is not None and earlier.match_index < before.leader.commit_index
+        if missing > 0 and (before is None or (was_behind and grown <= 0)):
             yield Finding("voter_stuck", f"{member.address} is reachable, but is {missing:,} "
                           "entries behind and not catching up: it "
                           f"{held_text(member, now.leader)}", _CHECK_LOG, address=member.address)
