@@ -8,14 +8,6 @@
 
 LIMIT_S=1800            # a guard against a check that hangs
 NEWEST_PYTHON=3.15
-SCHEMATHESIS=schemathesis==4.32.5
-BUILD=build==1.6.1
-BOTO3=(boto3==1.45.8 botocore==1.45.8)
-DATABASE_LIBRARIES=(psycopg==3.3.11 psycopg-binary==3.3.11 psycopg2-binary==2.9.13
-                    psycopg-pool==3.3.4 sqlalchemy==2.1.10)
-UVICORN=uvicorn==0.58.0
-GUNICORN=gunicorn==27.0.1
-UWSGI=pyuwsgi==2.0.31   # uWSGI as a wheel, which needs no compiler
 slots=1
 started=0
 idle_pids=()            # indexed by the number of the check
@@ -201,7 +193,8 @@ find_python() {
         echo "$work/python$1/bin/python3"
 }
 
-# Install Python PACKAGES into a temporary environment, DIRECTORY.
+# install_python DIRECTORY [--group NAME]... [PACKAGE]...: install dependency groups of
+# pyproject.toml, and other packages, into a temporary environment.
 install_python() {
     local directory=$1
     shift
@@ -209,7 +202,9 @@ install_python() {
         apt-get update && apt-get install --yes python3-venv &&     # Debian packages it separately
             python3 -m venv "$directory" || return
     fi
-    "$directory/bin/pip" install --quiet --no-compile "$@"
+    # Python 3.11 comes with a pip that has no --group.
+    "$directory/bin/pip" install --quiet --no-compile pip==26.3.1 &&
+        "$directory/bin/pip" install --quiet --no-compile "$@"
 }
 
 export -f at_lowest_priority install_debian install_postgres unpack_debian install_python

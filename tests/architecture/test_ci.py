@@ -23,7 +23,7 @@ class ChoosingTest(unittest.TestCase):
         self.assertGreater(len(self.run_with("--list")[1]), 50)
 
     def test_quick_is_five_checks_and_the_named_ones(self):
-        quick = ["simulated clusters 1 to 10", "ruff (needs ruff)", "mypy (needs mypy)",
+        quick = ["simulated clusters 1 to 10", "ruff (needs dev)", "mypy (needs dev)",
                  "the suite (needs strace zsh)", "counts (needs strace)"]
         self.assertEqual(self.run_with("--list", "--quick"), (0, quick, ""))
         self.assertEqual(self.run_with("--quick", "ruff", "exactly once", "--list"),

@@ -1,6 +1,6 @@
 """Follow tutorial.md in an empty folder, with a wheel of this checkout and with chromium.
 
-    python3 -m tests.documents.long_tutorial [PACKAGE==VERSION...]      # pins the page's packages
+    python3 -m tests.documents.long_tutorial
 
 All code, commands and labels come from the page. The paragraph before a block says what to do:
 
@@ -22,6 +22,7 @@ import subprocess
 import sys
 import tempfile
 import time
+import tomllib
 from pathlib import Path
 
 from tests.documents import blocks
@@ -43,13 +44,18 @@ def quoted(before: str) -> str:
     return re.findall(rf"{before} `(.+?)`", " ".join(TEXT.split()))[0]
 
 
+def pinned_packages() -> dict[str, str]:
+    """Return the requirement in pyproject.toml for each package that the page installs."""
+    groups = tomllib.loads(Path(ROOT, "pyproject.toml").read_text("utf-8"))["dependency-groups"]
+    return {pin.partition("==")[0]: pin for pin in groups["flask"] + groups["pytest"]}
+
+
 class Reader(contextlib.ExitStack):
     """Does what the page says. A context manager that ends all processes."""
 
-    def __init__(self, pins: list[str]):
+    def __init__(self):
         super().__init__()
         self._browser = self.enter_context(Browser())   # first: it needs descriptors below 10
-        self._pins = {pin.partition("==")[0]: pin for pin in pins}
         self._outside = Path(self.enter_context(tempfile.TemporaryDirectory(prefix="raftnet-")))
         self.folder = self._outside / "empty"
         self.folder.mkdir()
@@ -120,7 +126,7 @@ class Reader(contextlib.ExitStack):
             self._variables["RAFTNET_SERVERS"] = ",".join(nodes)    # for the other terminals
             command += " --port 5001 --web-port 8080"
         if command.startswith("pip install"):
-            words = self._pins | {"/path/to/raftnet": self._build_wheel()}
+            words = pinned_packages() | {"/path/to/raftnet": self._build_wheel()}
             return " ".join(words.get(word, word) for word in command.split())
         if "POOL" in command:
             pool = re.findall(r"the pool with pid (\d+)", self.terminal(2).text)[0]
@@ -178,10 +184,10 @@ def finish(reader: Reader) -> None:
                "all processes have ended")
 
 
-def main(pins: list[str]) -> int:
+def main() -> int:
     """Raise an AssertionError if the page is wrong."""
     started = time.monotonic()
-    with Reader(pins) as reader:
+    with Reader() as reader:
         for block in blocks.read(PAGE):
             print(f"{time.monotonic() - started:4.0f} s  {block}", flush=True)
             reader.follow(block)
@@ -191,4 +197,4 @@ def main(pins: list[str]) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:]))
+    sys.exit(main())
