@@ -66,8 +66,7 @@ class ClientBase:
         return Router(self._caller, self._timeout_s, self._timeout_s + min(wait_s, 0.0), is_stopped)
 
     def _is_apart(self, settle: object, command: bytes) -> bool:
-        """Return whether `settle` waits for acknowledgements to another shard than the command's.
-        """
+        """Return whether `settle` waits for acknowledgements outside the command's shard."""
         acks = getattr(settle, "__self__", None)
         return acks in self._pipelines and acks.is_apart_from(command)
 

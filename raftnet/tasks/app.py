@@ -145,8 +145,7 @@ class App(Application):
                              "`app = App(...)` at the top level of a module")
 
     def variable_of(self, task: str) -> Variable:
-        """Return the variable by which a pickle refers to a task. Raises TypeError if it has none.
-        """
+        """Return the variable by which a pickle refers to a task, or raise TypeError."""
         def is_task(value: Any) -> bool:
             # Unlike isinstance, this evaluates no lazy object.
             return issubclass(type(value), BaseTask) and value.app is self and value.name == task

@@ -1,5 +1,4 @@
-"""Call: a task with its arguments and options, and its message (docs/tasks.md, The message format).
-"""
+"""Call: a task with arguments and options, and its message (docs/tasks.md, The message format)."""
 
 import itertools
 import json

@@ -148,6 +148,7 @@ class Operation(IntEnum):
         member._value_, member.row = columns[0], Row(*columns)
         return member
 
+    # fmt: off
     ENQUEUE = Row(1, 1, "enqueue", Cost(Per.ENQUEUED), Memory.ADDS, _NAMED)
     DEQUEUE = Row(2, 1, "dequeue", Cost(Per.READY, 25, 100), Memory.TAKES, _NAMED,
                   waits=True, takes=True, may_miss=True)
@@ -250,6 +251,7 @@ class Operation(IntEnum):
     SETTLE = Row(60, 5, "settle", Cost(Per.RECEIPT, 500), Memory.RESUMES, _NAMED)
     SCHEDULE_GET = Row(61, 5, "schedule get", Cost(Per.COMMAND), Memory.READS, _NAMED, reads=True)
     PROMOTE_WITH = Row(62, 6, "promote", Cost(Per.ID), Memory.PROMOTES, _NAMED)
+    # fmt: on
 
 
 ROWS = tuple(operation.row for operation in Operation)

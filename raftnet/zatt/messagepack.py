@@ -165,11 +165,13 @@ def _scalar(mark: int, data: bytes) -> object:
 
 
 _CONSTANTS = {0xC0: None, 0xC2: False, 0xC3: True}
+# fmt: off
 # By their first byte: how many bytes of length follow, or how many of the value itself.
 _LENGTHS = {0xC4: 1, 0xC5: 2, 0xC6: 4, 0xC7: 1, 0xC8: 2, 0xC9: 4, 0xD9: 1, 0xDA: 2, 0xDB: 4,
             0xDC: 2, 0xDD: 4, 0xDE: 2, 0xDF: 4}
 _SIZES = {0xCA: 4, 0xCB: 8, 0xCC: 1, 0xCD: 2, 0xCE: 4, 0xCF: 8, 0xD0: 1, 0xD1: 2, 0xD2: 4, 0xD3: 8,
           0xD4: 2, 0xD5: 3, 0xD6: 5, 0xD7: 9, 0xD8: 17}
+# fmt: on
 
 
 def _extent(data: bytes | bytearray, at: int) -> tuple[int, int, int] | None:

@@ -80,8 +80,8 @@ class Site(contextlib.ExitStack):
         """Return what Airflow needs here with any broker. Its telemetry is off by default."""
         return {
             "AIRFLOW_HOME": str(self.home),
-            "AIRFLOW__DATABASE__SQL_ALCHEMY_CONN":
-                f"postgresql+psycopg://{postgres.USER}@/postgres?host={socket_folder}",
+            "AIRFLOW__DATABASE__SQL_ALCHEMY_CONN": (
+                f"postgresql+psycopg://{postgres.USER}@/postgres?host={socket_folder}"),
             "AIRFLOW__API__HOST": HOST,
             "AIRFLOW__API__PORT": str(self._port),
             "AIRFLOW__API__BASE_URL": f"http://{HOST}:{self._port}",

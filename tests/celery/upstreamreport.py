@@ -10,6 +10,7 @@ LEAST_PERCENT = 95
 
 _BACKEND_TESTS = "test_tasks.py::test_task_redis_result_backend"
 
+# fmt: off
 # Tests that look into the Redis backend. They are skipped on raftnet, and do not count.
 NEED_REDIS = {
     f"{_BACKEND_TESTS}::test_ignoring_result_no_subscriptions":
@@ -35,6 +36,7 @@ EXPLAINED = {
         "Celery stores no results for a group at the end of a chain if an earlier task fails, so "
         "get() times out. Celery marks this test as an expected failure on Redis.",
 }
+# fmt: on
 
 _FAILURES = (Outcome.FAILED, Outcome.NOT_RUN)
 

@@ -27,9 +27,11 @@ TYPOS = {
     "wbe": "web", "deq": "dequeue", "dnqueue": "enqueue or dequeue", "request-log": "request_log",
     "subscribtons": "subscriptions", "kv lsit": "list", "token craete": "create",
     "shards rebalence": "rebalance", "secret nwe": "new"}
+# fmt: off
 UNKNOWN = ["upgrade", "stop", "test", "install", "deploy", "reload", "reset", "shell", "fork",
            "batch", "insert", "mv", "x", "", "logout", "migrate", "select", "events", "report",
            "shutdown", "search_all", "unlock", "update"]
+# fmt: on
 
 
 class UnknownWords(CommandLineCase):

@@ -1,5 +1,4 @@
-"""Which documents and blocks the suite does not run, and why. A block is known by its first words.
-"""
+"""The documents and blocks that the suite does not run, and why. Its first words name a block."""
 
 from collections.abc import Iterable
 

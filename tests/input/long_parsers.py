@@ -104,6 +104,7 @@ ADDRESSES = ("<a>:1", "<a:1,>", "<:>", "[<a>", "<a://>", "<,>", "raftnet://<a>@a
 DOCUMENTS = ('{<"#":1,>"z":1,"z":1}', "[<1.0,>1]", "<[>", "<9>", '"<\\">', "[<,>", "[1,< >]")
 LINES = ("<a>", "<a >", '"<a>"', '"<\\">', 'f("<\\">)', "f('<\\'>)", "f(<“>)", "f(<‘>)", 'f("<é>")',
          "f(<1,>)", "<f()→>f()", "f<()>", "f(<(>)", "f(<1 >)", "<''>")
+# fmt: off
 # A parser, and the shapes of its inputs. The part in <> is repeated, and # in it counts up.
 TABLE: dict[str, tuple[Parser, tuple[str, ...]]] = {
     "duration": (quantities.read_time, NUMBERS),
@@ -167,6 +168,7 @@ TABLE: dict[str, tuple[Parser, tuple[str, ...]]] = {
     "SQS text to sign": (lambda text: signature.Signature("", "", "", "a", "").text_to_sign(
         Request("POST", text, text, {"a": text})), ("</..>", "<#=a&>", "< \t>")),
 }
+# fmt: on
 
 
 def text_of(shape: str, length: int) -> str:

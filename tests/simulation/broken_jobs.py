@@ -167,6 +167,7 @@ def _jobs(name: str, broken: str, make_patch, profile=CALM, **settings) -> Varia
                    limits=settings, workers=4, with_endings=True, with_jobs=True)
 
 
+# fmt: off
 VARIANTS = [
     _jobs("the old place is kept", "a message that is let into its group passes other groups",
           lambda: during(GroupsAndJobs, "_let_in", Message, "at", lambda message, *_: message)),
@@ -201,3 +202,4 @@ VARIANTS = [
           lambda: wrapped(Schedules, "tick", _ignoring("version"))),
     _jobs("next moves on when full", "a tick that finds its queue full is lost",
           lambda: wrapped(Schedules, "tick", _moves_on))]
+# fmt: on

@@ -59,6 +59,7 @@ def _variant(name: str, broken: str, make_patch) -> Variant:
                    with_endings=True, with_jobs=True, with_messages=True)
 
 
+# fmt: off
 VARIANTS = [
     _variant("cancel lets nobody in", "a cancelled message leaves the rest of its group behind",
              lambda: during(MessageOperations, "cancel", Queue, "take_behind", lambda *_: None)),
@@ -78,3 +79,4 @@ VARIANTS = [
              lambda: patch.object(Message, "expiring", lambda message, _: message)),
     _variant("a cursor skips a message", "the next page starts one place too late",
              lambda: wrapped(messagelisting, "_position", _skips_one))]
+# fmt: on

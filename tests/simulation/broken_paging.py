@@ -109,6 +109,7 @@ def _variant(name: str, broken: str, make_patch) -> Variant:
                    tiny_pages=True)
 
 
+# fmt: off
 VARIANTS = [
     _variant("page checksum not checked", "a page with a flipped bit is delivered",
              lambda: patch.object(pagefiles, "verified", lambda data, *_: data)),
@@ -140,3 +141,4 @@ VARIANTS = [
              lambda: wrapped(donor.Donor, "asked", _silent_while_stalled)),
     _durable("no snapshot fetched", "a node waits for bodies that the others have consumed",
              _DAMAGE, lambda: patch.object(Fetcher, "snapshot", lambda *_: ()))]
+# fmt: on

@@ -176,6 +176,7 @@ def _variant(name, broken, *make_patches, loses_shards=False):
                    run_ms=15_000, profile=LOSSY, shards=3, loses_shards=loses_shards)
 
 
+# fmt: off
 VARIANTS = [
     _variant("MAP makes an owner", "a shard takes a row that names itself, without the parcel",
              lambda: wrapped(ShardMap, "merged", _merges_own_rows)),
@@ -217,3 +218,4 @@ VARIANTS = [
              lambda: wrapped(takeover, "take_over", _keeps_counters), loses_shards=True),
     _variant("parcel for a lost shard ignored", "its slots start empty, although the data is there",
              lambda: wrapped(restoring, "_copies", _ignores_parcels), loses_shards=True)]
+# fmt: on

@@ -1,5 +1,4 @@
-"""The tasks of long_databases.py. The environment names the database, the library and its driver.
-"""
+"""The tasks of long_databases.py. The environment names the database, library and driver."""
 
 import itertools
 import os

@@ -33,6 +33,7 @@ class Release(NamedTuple):
     first_use: str          # the heading of the first commands in its README.md
 
 
+# fmt: off
 RELEASES = (
     Release("ea093b1", 2, "stored.zip", "raftnet.client.commandline", "raftnet.machine.state",
             "First use"),
@@ -47,6 +48,7 @@ RELEASES = (
     Release("9d3394ca", 6, "stored-9d3394ca.zip", "raftnet.cli.commandline",
             "raftnet.machine.snapshot.state", "Quick start"),
 )
+# fmt: on
 VERSION_3, VERSION_4, VERSION_5 = RELEASES[1:4]     # the first release with each state version
 VERSION_0_2_0, VERSION_0_3_0 = RELEASES[4:6]
 # The releases whose programs run beside today's: the oldest and the newest one, or those in between

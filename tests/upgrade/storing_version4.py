@@ -149,8 +149,9 @@ def fill_sqs(peer):
     """Return a message that is in flight, and the ids of those that wait."""
     peer.ok("CreateQueue", QueueName="sqs-dead")
     peer.ok("CreateQueue", QueueName="sqs", tags={"team": "shop"}, Attributes={
-        "VisibilityTimeout": "43200", "MessageRetentionPeriod": "1209600", "RedrivePolicy":
-        '{"deadLetterTargetArn": "arn:aws:sqs:local:000000000000:sqs-dead", "maxReceiveCount": 2}'})
+        "VisibilityTimeout": "43200", "MessageRetentionPeriod": "1209600", "RedrivePolicy": (
+            '{"deadLetterTargetArn": "arn:aws:sqs:local:000000000000:sqs-dead", '
+            '"maxReceiveCount": 2}')})
     peer.ok("CreateQueue", QueueName="sqs.fifo",
             Attributes={"FifoQueue": "true", "ContentBasedDeduplication": "true"})
     peer.ok("SendMessage", "sqs", MessageBody="in flight")

@@ -53,6 +53,7 @@ def returned(per_minute: int) -> dict[str, str]:
             'raftnet_queue_delivered_total{queue="q"}': "0+100x30"}
 
 
+# fmt: off
 # For each alert: the inputs with which it fires at minute 30, and those with which it does not.
 # A series has one sample a minute, in promtool's notation; `_` is a missing sample.
 CASES = {
@@ -102,6 +103,7 @@ CASES = {
     "SlowSyncs": ([{SYNCS % "0.1": "0x30", SYNCS % "1": "0+9x30", SYNCS % "+Inf": "0+9x30"}],
                   [{SYNCS % "0.1": "0+9x30", SYNCS % "1": "0+9x30", SYNCS % "+Inf": "0+9x30"}]),
 }
+# fmt: on
 
 
 class AlertsTest(unittest.TestCase):

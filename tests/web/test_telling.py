@@ -66,8 +66,7 @@ class EventSource:
 
 
 class ChangesTest(NodesCase):
-    """/watch: each change once, however often a reader, a web process or a leader comes and goes.
-    """
+    """/watch: each change once, however often a reader, web process or leader restarts."""
 
     async def test_nothing_is_missed_and_nothing_comes_twice(self) -> None:
         for seed in range(runs(1, 20)):

@@ -11,6 +11,7 @@ _ROW, _ROW_VALUES = fill(DOCUMENT.layouts()["Listed schedule"], {"length": 0, "m
 del _ROW_VALUES["length"]
 _DEFINITION = "queue name rule zone group priority ttl_ms message"
 
+# fmt: off
 JOB_LAYOUTS = {
     ("SEND",): of_command(
         jobs.decode_send, lambda *send: jobs.encode_send(jobs.Send(*send)),
@@ -60,3 +61,4 @@ JOB_LAYOUTS = {
         throttle.decode_throttle, lambda *all: throttle.encode_throttle(throttle.Allowance(*all)),
         "spare few queues reply_bytes"),
 }
+# fmt: on

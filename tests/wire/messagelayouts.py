@@ -46,6 +46,7 @@ def _encode_promote_with(queue, ids, *delay):
     return messagecommands.encode_promote(queue, ids, messagecommands.NewDelay(*delay))
 
 
+# fmt: off
 MESSAGE_LAYOUTS = {
     ("PROMOTE_WITH",): of_command(
         _promote_with_values, _encode_promote_with, "queue ids delay_ms since_enqueue", ("count",),
@@ -79,3 +80,4 @@ MESSAGE_LAYOUTS = {
         lambda *waiter: listings.encode_waiters_result(0, [waiter])[12:],
         " ".join(listings.Waiter._fields)),
 }
+# fmt: on

@@ -70,6 +70,7 @@ def _shard_values(machine):
     return table.number, table.since_ms, table.is_restored, table.map
 
 
+# fmt: off
 SHARD_LAYOUTS = {
     ("SHARDS result",): of_tuple(
         shards.decode_view, lambda *view: shards.encode_view(View(*view)),
@@ -142,3 +143,4 @@ SHARD_LAYOUTS = {
     ("Shard in the state",): of_item(SectionNumber.SHARDS, "shard since_ms restored map",
                                      _shard_values, shard=2, map=_A_MAP),
 }
+# fmt: on

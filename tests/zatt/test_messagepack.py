@@ -10,8 +10,10 @@ from raftnet.zatt.messagepack import DEPTH_MAX, Incoming, pack, unpack, unpack_f
 from tests.thorough import runs
 from tests.zatt import recorded
 
+# fmt: off
 EDGES = [0, 1, -1, 31, 32, -32, -33, 127, 128, -128, -129, 255, 256, 32767, 32768, -32768, -32769,
          65535, 65536, 2**31, -2**31, -2**31 - 1, 2**32 - 1, 2**32, 2**63, 2**64 - 1, -2**63]
+# fmt: on
 LENGTHS = [0, 1, 15, 16, 31, 32, 255, 256, 65535, 65536]
 
 

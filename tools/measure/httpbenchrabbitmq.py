@@ -87,8 +87,8 @@ def _environment(folder: str, amqp: int, distribution: int, names: int,
         "RABBITMQ_CONF_ENV_FILE": os.path.join(folder, "none"),
         # Its script becomes the server then, and does not wait for that beside it.
         "RABBITMQ_ALLOW_INPUT": "1",
-        "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS":
-            f"-noinput -kernel inet_dist_use_interface {loopback}"}
+        "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": (
+            f"-noinput -kernel inet_dist_use_interface {loopback}")}
 
 
 @contextlib.contextmanager

@@ -38,6 +38,7 @@ if TYPE_CHECKING:       # for the check of import cycles, and for tools like PyI
         zatt,
     )
 
+# fmt: off
 # The commands that each file declares, in that order.
 FILES = {
     "messages": ("enqueue", "dequeue", "peek", "ack", "nack", "reject", "extend"),
@@ -67,6 +68,7 @@ FILES = {
     "helptopics": ("help",),
     "completion": ("completion",),
 }
+# fmt: on
 NAMES = tuple(name for names in FILES.values() for name in names)
 PARENTS = {name.split()[0] for name in NAMES if " " in name}
 EVERYDAY = (*PROGRAMS, "work", "enqueue", "dequeue", "queues", "inspect", "redrive", "schedule",

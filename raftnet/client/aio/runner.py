@@ -204,8 +204,9 @@ class AsyncRunner(ClientBase):
             marked = command
         limit_s = wait_s + self._timeout_s
         cancelled, resumed, sent = links.cancelled[link], None, time.time()
-        adopted = (cancelled.adopt(request, limit_s)
-                   if cancelled.parked and not client_state.resumed else None)
+        adopted = None
+        if cancelled.parked and not client_state.resumed:
+            adopted = cancelled.adopt(request, limit_s)
         if adopted is not None:
             slot, future = adopted
             session = slot.session
@@ -251,8 +252,8 @@ class AsyncRunner(ClientBase):
                 return await self._send(request)
             if nodes is None and isinstance(error, RefusedError) and (
                     self._routes.should_follow(error)):
-                return await self._route_command(
-                    shortened(request, slot.deadline - self._timeout_s), error, resumed is not None)
+                rest = shortened(request, slot.deadline - self._timeout_s)
+                return await self._route_command(rest, error, resumed is not None)
             raise
         except BaseException:
             cancelled.abandon(slot, future)

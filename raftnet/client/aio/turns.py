@@ -22,8 +22,7 @@ class _Waiter(NamedTuple):
 
 
 class Turns:
-    """Lets calls start, in order, while the weights of those in flight sum up to less than `limit`.
-    """
+    """Lets calls start, in order, while the total weight of calls in flight is below `limit`."""
 
     def __init__(self, limit: int) -> None:
         self._room = limit

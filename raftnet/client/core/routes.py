@@ -19,8 +19,7 @@ URL_SHARDS = 3          # a URL names the nodes of at most so many shards
 
 
 class Routes:
-    """The shards that a client knows. `home` is the cluster of the first address that it was given.
-    """
+    """The shards that a client knows. `home` is the cluster of its first address."""
 
     def __init__(self, home: Nodes) -> None:
         self.home = home
@@ -154,8 +153,7 @@ class Routes:
         return addresses[next(self._turns) % len(addresses)] if addresses else ""
 
     def url_addresses(self, members: list[str]) -> list[str]:
-        """Return the addresses for a URL: the `members` of one cluster, and nodes of other shards.
-        """
+        """Return a URL's addresses: the `members` of one cluster, and nodes of other shards."""
         others = [shard.addresses for shard in (self.map.shards if self.map else ())
                   if not shard.is_removed and set(members).isdisjoint(shard.addresses)]
         return url_order([members, *others])

@@ -25,6 +25,7 @@ from raftnet.wire.text.describevalues import describe_name
 from raftnet.wire.tokens import encode_forbidden
 from raftnet.wire.watches import Watch, WatchWhat
 
+# fmt: off
 # `fields` is () if a token with a prefix may send the kind. Rights checks the bodies.
 KINDS: dict[int, Rule] = {
     **dict.fromkeys((Kind.HELLO, Kind.STATUS, Kind.READ, Kind.WATCH, Kind.UNWATCH, Kind.SURVEY),
@@ -43,6 +44,7 @@ KINDS: dict[int, Rule] = {
                      Kind.CHANGE_REPLY, Kind.MEMORY_REPLY, Kind.STATISTICS_REPLY,
                      Kind.BODIES_REPLY), Rule(Role.ROOT)),
 }
+# fmt: on
 _OPERATIONS = {row.number: row.rule for row in ROWS}
 _READS = select(lambda row: row.reads)
 _WRITES = select(lambda row: row.rule.role <= Role.WRITE and not (row.reads or row.hidden))

@@ -112,6 +112,7 @@ _ENQUEUE_OPTIONS: dict[str, Schema] = {
     "priority": {"type": "integer", "minimum": 0, "maximum": MachineConfig().priorities - 1},
     "delay": _DELAY, "ttl": _TTL,
     "group": {"anyOf": [_NAME, {"type": "integer"}, {"type": "null"}]}}
+# fmt: off
 _OPERATIONS: list[Schema] = [
     _exactly({"enqueue": _NAME, "messages": _MESSAGES}, _ENQUEUE_OPTIONS),
     _exactly({"enqueue": {**_NAME, "maxLength": JOB_QUEUE_BYTES_MAX}, "messages": _MESSAGES,
@@ -141,6 +142,7 @@ _CONDITIONS: list[Schema] = [
     _exactly({"queue": _NAME, "at_least": _U64}, {"at_most": _U64}),
     _exactly({"queue": _NAME, "at_most": _U64}), _exactly({"leased": _RECEIPT}),
 ]
+# fmt: on
 
 _MAYBE_TEXT: dict[str, Any] = {"type": ["string", "null"]}
 _HISTORY: dict[str, Schema] = {
@@ -158,6 +160,7 @@ _TRACEBACK: dict[str, Schema] = {"traceback": record(
     dict.fromkeys(("failure", "key", "text"), _TEXT)) | {
         "description": "an example for its newest exception, possibly of another message"}}
 
+# fmt: off
 COMPONENTS: dict[str, Schema] = {
     "Message": record(_MESSAGE, ("id", "text")),
     "PeekedMessage": record(_MESSAGE | _HISTORY, ("id", "text")) | {
@@ -239,6 +242,7 @@ COMPONENTS: dict[str, Schema] = {
             record({"receipt": _TEXT, "outcome": {"enum": _OUTCOMES}}), ref("IdOutcome")]}}},
         ("type", "title", "status", "detail")),
 }
+# fmt: on
 
 # --- bodies of answers, by content type
 

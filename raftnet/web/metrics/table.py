@@ -187,6 +187,7 @@ def _process(name: str, look: Callable[[], int | None], text: str) -> Metric:
     return Metric(f"process_{name}", GAUGE, {}, text, samples)
 
 
+# fmt: off
 METRICS = (
     _queue("messages", GAUGE, {state: state for state in ("ready", "leased", "delayed", "behind")},
            "Number of messages in the queue.", "state"),
@@ -281,3 +282,4 @@ METRICS = (
     _process("max_fds", process.max_fds,
              "Maximum number of file descriptors that this web process may open."),
 )
+# fmt: on

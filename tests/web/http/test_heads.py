@@ -1,5 +1,4 @@
-"""What a request's head may be, and what is refused because another reader could see other borders.
-"""
+"""Valid request heads, and those that are refused because a proxy could split them differently."""
 
 import unittest
 

@@ -15,6 +15,7 @@ from tests.web.sqs.asking import SqsCase, url_of
 
 SEED = 38
 DEEP = "[" * 900 + "]" * 900
+# fmt: off
 # JSON text, because json.dumps cannot write some of these.
 EXTREMES = [
     "null", "true", "false", "0", "-1", "1.0", "0.5", "NaN", "-Infinity", "1e999", str(2**63),
@@ -24,6 +25,7 @@ EXTREMES = [
         "\ud800", "\udcff", "a\udfffb", "\uffff", "😀" * 300, "x" * 100_000, "%" * 700, "/", DEEP,
         f'{{"a": {DEEP}}}', f'{{"deadLetterTargetArn": {DEEP}}}',
         '{"deadLetterTargetArn": "arn:aws:sqs:::\\ud800"}'))]
+# fmt: on
 HOLE = "HOLE"
 
 
